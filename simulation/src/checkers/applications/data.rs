@@ -1,8 +1,9 @@
 //! **Data.** Acknowledged data is lost only when a command or a setting said so, and no more than
 //! it said.
 //!
-//! The entries of a ledger form a tree. What a start loses is the line from the last entry back to
-//! the first one that is also an ancestor of what the container has found.
+//! Each simulated database writes a *ledger*, in which every entry names the one before it. A start
+//! on older data begins a branch, so the entries form a tree. What a start loses is the line from
+//! the last entry back to the first one that is also an ancestor of what the container has found.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,7 @@ const POINT_SLACK_MS: u64 = 5_500;
 /// A host's trouble can end its lease, and so its last write, this much later.
 const LEASE_MS: u64 = 12_000;
 
+/// An acknowledged write.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     parent: Option<u64>,
@@ -31,32 +33,67 @@ struct Entry {
 #[derive(Debug)]
 struct Consent {
     project: String,
+    /// The command may discard what was written after this time. `None`: anything.
     back_to: Option<u64>,
     /// The services that have used it.
     used: BTreeSet<String>,
 }
 
+/// The acknowledged writes that a start has not found.
+struct Loss {
+    writes: usize,
+    /// The time of the oldest lost write.
+    first_at: u64,
+    /// The newest lost write.
+    last: Entry,
+    /// How long the container has run from the oldest lost write to the newest.
+    running_ms: u64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Data {
     entries: BTreeMap<u64, Entry>,
-    /// The last entry of the container that has started last.
+    /// For each database: the last entry of the container that has started last.
     heads: BTreeMap<ServiceId, u64>,
     consents: Vec<Consent>,
 }
 
 impl Data {
+    /// An entry and its ancestors, newest first.
     fn line(&self, from: Option<u64>) -> impl Iterator<Item = u64> {
         std::iter::successors(from, |entry| self.entries[entry].parent)
     }
 
-    /// Finds the consent to a loss of everything from `first` on, and uses it up.
-    fn take_consent(&mut self, (project, service): &ServiceId, first: u64) -> bool {
-        let covers = |consent: &&mut Consent| {
-            consent.project == *project && consent.back_to.is_none_or(|at| first + POINT_SLACK_MS >= at)
-        };
-        self.consents.iter_mut().filter(covers).any(|consent| consent.used.insert(service.clone()))
+    /// Finds a consent to the loss of all writes from the time `first_at` on, and uses it up for
+    /// this service.
+    fn take_consent(&mut self, service: &ServiceId, first_at: u64) -> bool {
+        let (project, name) = service;
+        for consent in &mut self.consents {
+            let reaches_back = consent.back_to.is_none_or(|back_to| first_at + POINT_SLACK_MS >= back_to);
+            if consent.project == *project && reaches_back && !consent.used.contains(name) {
+                consent.used.insert(name.clone());
+                return true;
+            }
+        }
+        false
     }
 
+    /// What is lost if a ledger that ended with `head` goes on from the entry `found`.
+    fn loss(&self, head: u64, found: Option<u64>) -> Option<Loss> {
+        let kept: BTreeSet<u64> = self.line(found).collect();
+        let lost = self.line(Some(head)).take_while(|entry| !kept.contains(entry));
+        let lost = Vec::from_iter(lost.map(|entry| self.entries[&entry]));
+        let (oldest, later) = lost.split_last()?;
+        Some(Loss {
+            writes: lost.len(),
+            first_at: oldest.at,
+            last: self.entries[&head],
+            running_ms: later.iter().map(|entry| entry.after_ms).sum(),
+        })
+    }
+
+    /// Judges a start of a database. `head` is the last acknowledged entry, and `found` is the last
+    /// entry in the volume on which it has started.
     fn judge(
         &mut self,
         picture: &Picture,
@@ -64,48 +101,44 @@ impl Data {
         head: u64,
         found: Option<u64>,
     ) -> Result<(), String> {
-        let kept: BTreeSet<u64> = self.line(found).collect();
-        let lost: Vec<u64> = self.line(Some(head)).take_while(|entry| !kept.contains(entry)).collect();
-        let Some(first) = lost.last().map(|entry| self.entries[entry].at) else { return Ok(()) };
-        let (last, project) = (self.entries[&head], &picture.projects[&service.0]);
-        let span: u64 = lost.iter().rev().skip(1).map(|entry| self.entries[entry].after_ms).sum();
-        // A node that answers hands its data over, also without an engine.
-        let answers = |it: &HostCondition| it.has_node && it.has_majority;
+        let Some(Loss { writes, first_at, last, running_ms }) = self.loss(head, found) else { return Ok(()) };
+        let (project, name) = service;
+        let max_loss = picture.projects[project].max_loss;
+
+        // An automatic failover may lose up to `--max-loss`, but only from a host in trouble. A
+        // node that answers hands its data over, also without an engine.
+        let answers = |host: &HostCondition| host.has_node && host.has_majority;
         let was_in_trouble =
-            !picture.held(last.host, (last.at.saturating_sub(LEASE_MS), picture.now), answers);
+            !picture.held(last.host, picture.until_now(last.at.saturating_sub(LEASE_MS)), answers);
         if was_in_trouble
-            && let Some(most) = project.max_loss
-            && span <= most
+            && let Some(max_loss_ms) = max_loss
+            && running_ms <= max_loss_ms
         {
-            if last.at - first > most {
-                picture.exemptions.excuse_once(Reason::Downtime, last.host, &service.0, first..=last.at);
+            if last.at - first_at > max_loss_ms {
+                picture.exemptions.excuse_once(Reason::Downtime, last.host, project, first_at..=last.at);
             }
             return Ok(());
         }
 
-        if picture.has_lost_volumes(last.host, last.at) {
+        // A project that was removed may begin empty if its host has lost the volumes.
+        if found.is_none() && picture.has_lost_volumes(last.host, last.at) {
             let mut writers =
-                picture.ran_since(last.at).filter(|it| it.service == *service && it.at <= last.at);
-            if found.is_none() && writers.any(|it| picture.was_removed(it)) {
+                picture.ran_since(last.at).filter(|start| start.service == *service && start.at <= last.at);
+            if writers.any(|start| picture.was_removed(start)) {
                 return Ok(());
             }
         }
 
-        if self.take_consent(service, first) {
+        if self.take_consent(service, first_at) {
             return Ok(());
         }
-        let why = match project.max_loss {
+        let why = match max_loss {
             _ if found.is_none() => "it has started on an empty volume".to_owned(),
-            Some(most) if was_in_trouble => format!("--max-loss allows {most} ms"),
+            Some(max_loss_ms) if was_in_trouble => format!("--max-loss allows {max_loss_ms} ms"),
             Some(_) => format!("h{} was healthy, and reached a majority", last.host),
             None => "no command allows that".to_owned(),
         };
-        Err(format!(
-            "{}/{} has lost {} acknowledged writes of {span} ms: {why}",
-            service.0,
-            service.1,
-            lost.len()
-        ))
+        Err(format!("{project}/{name} has lost {writes} acknowledged writes of {running_ms} ms: {why}"))
     }
 }
 
@@ -117,18 +150,24 @@ impl Promise for Data {
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Wrote { host, service, entry, parent, is_first } => {
-                let before = parent.filter(|_| !*is_first).and_then(|parent| self.entries.get(&parent));
+                // The time before a container's first write is downtime, and does not count.
+                let before =
+                    if *is_first { None } else { parent.and_then(|parent| self.entries.get(&parent)) };
                 let after_ms = before.map_or(0, |before| picture.now - before.at);
                 self.entries
                     .insert(*entry, Entry { parent: *parent, host: *host, at: picture.now, after_ms });
+
+                // A new start takes the ledger over. But the old copy on a host that was declared
+                // off writes to a branch of its own.
+                let (project, _) = service;
                 let head = self.heads.get(service).copied();
-                // The old copy on a host that was declared off writes to a line of its own.
                 let is_old_copy =
-                    || picture.exemptions.excuses(Reason::DeclaredOff, *host, &service.0, picture.now);
-                if head == *parent || *is_first && !is_old_copy() {
+                    || picture.exemptions.excuses(Reason::DeclaredOff, *host, project, picture.now);
+                if head == *parent || (*is_first && !is_old_copy()) {
                     self.heads.insert(service.clone(), *entry);
-                    head.filter(|_| *is_first)
-                        .map_or(Ok(()), |head| self.judge(picture, service, head, *parent))?;
+                    if *is_first && let Some(head) = head {
+                        self.judge(picture, service, head, *parent)?;
+                    }
                 }
                 return Ok(*is_first);
             }
@@ -140,10 +179,11 @@ impl Promise for Data {
                 });
             }
             AppEvent::Withdrawn { project, back_to_ms } => {
-                let is_it =
-                    |it: &Consent| (&it.project, &it.back_to) == (project, back_to_ms) && it.used.is_empty();
-                if let Some(at) = self.consents.iter().rposition(is_it) {
-                    self.consents.remove(at);
+                let is_withdrawn = |consent: &Consent| {
+                    consent.project == *project && consent.back_to == *back_to_ms && consent.used.is_empty()
+                };
+                if let Some(index) = self.consents.iter().rposition(is_withdrawn) {
+                    self.consents.remove(index);
                 }
             }
             _ => {}

@@ -1,4 +1,7 @@
-//! When the exemptions from the six promises begin and end. Times are in ms.
+//! When the exemptions from the promises begin and end. Times are in ms.
+//!
+//! An exemption lets a checker accept a broken promise, for one reason, host and project. It is
+//! *opened* when its cause appears, and *closed* with an end time when the cause is over.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +20,7 @@ const CLOCK_ERROR_MAX_MS: u64 = 3_000;
 /// Opens and closes the exemptions of a picture.
 #[derive(Debug, Default)]
 pub(super) struct Grants {
+    /// The hosts that the plan drains, removes or wipes, or lets leave.
     departing: BTreeSet<HostId>,
     /// The host that leads the control group, and its term.
     leader: Option<HostId>,
@@ -24,7 +28,7 @@ pub(super) struct Grants {
 }
 
 impl Grants {
-    /// The picture must include the observation already.
+    /// Updates the exemptions after an observation, which the picture must include already.
     pub(super) fn see(&mut self, picture: &Picture, seen: &Seen) {
         match seen {
             Seen::App(event) => self.event(picture, event),
@@ -33,6 +37,7 @@ impl Grants {
                 self.departing.clear();
                 self.follow_departures(picture);
             }
+            // The control group has a new leader.
             Seen::Status { host, status }
                 if status.is_leader && status.group == 0 && status.term > self.term =>
             {
@@ -53,7 +58,7 @@ impl Grants {
             AppEvent::Departing { host } => {
                 self.departing.insert(*host);
                 // A host is often down before it is removed, and its containers have ended.
-                for project in picture.projects.keys().filter(|it| picture.ran_last_on(*host, it)) {
+                for project in picture.projects.keys().filter(|project| picture.ran_last_on(*host, project)) {
                     exemptions.open(Reason::Departure, *host, project, now);
                 }
                 self.follow_departures(picture);
@@ -63,16 +68,18 @@ impl Grants {
                 exemptions.open(Reason::DeclaredOff, *host, project, now)
             }
             AppEvent::Tick { .. } => {
-                exemptions.close(Reason::DeclaredOff, now, |it| has_caught_up(picture, it))
+                exemptions.close(Reason::DeclaredOff, now, |exemption| has_caught_up(picture, exemption))
             }
 
             AppEvent::Settled { project, .. } if !picture.is_busy(project) => {
-                exemptions.close(Reason::Removal, now, |it| it.project == *project);
+                exemptions.close(Reason::Removal, now, |exemption| exemption.project == *project);
             }
 
-            // These two cover the past, which may be forgotten. What happens afterwards counts.
+            // A removal and a recovery excuse only the past, which the fleet may forget.
             AppEvent::Removed { project } => {
-                picture.hosts().for_each(|host| exemptions.open(Reason::Removal, host, project, 0));
+                for host in picture.hosts() {
+                    exemptions.open(Reason::Removal, host, project, 0);
+                }
             }
             AppEvent::Recovering => {
                 for host in picture.hosts().filter(|host| picture.condition(*host).is_lost) {
@@ -85,31 +92,37 @@ impl Grants {
         }
     }
 
+    /// A project is excused while it has a container on a departing host, and then until the fleet
+    /// has had the time to start it elsewhere.
     fn follow_departures(&self, picture: &Picture) {
-        let leaving = || picture.running.values().filter(|it| self.departing.contains(&it.host));
+        let leaving = || picture.running.values().filter(|start| self.departing.contains(&start.host));
         for start in leaving() {
-            picture.exemptions.open(Reason::Departure, start.host, &start.service.0, picture.now);
+            picture.exemptions.open(Reason::Departure, start.host, start.project(), picture.now);
         }
         picture.exemptions.close(Reason::Departure, picture.now + RELOCATION_MS, |exemption| {
-            !leaving().any(|start| exemption.is_for(start.host, &start.service.0))
+            !leaving().any(|start| exemption.is_for(start.host, start.project()))
         });
     }
 
-    /// The times that a leader has put on record matter until its certificates have expired.
+    /// All projects are excused while the control group's leader has a wrong clock. The times that
+    /// it has put on record matter until its certificates have expired.
     fn follow_clock(&self, picture: &Picture) {
         let is_wrong = |host: &HostId| picture.clocks_ahead[host].unsigned_abs() > CLOCK_ERROR_MAX_MS;
-        let wrong = self.leader.filter(is_wrong);
+        let leader_with_wrong_clock = self.leader.filter(is_wrong);
         let until = picture.now + CERTIFICATE_LIFETIME_MS;
-        picture.exemptions.close(Reason::WrongClock, until, |it| Some(it.host) != wrong);
+        picture
+            .exemptions
+            .close(Reason::WrongClock, until, |exemption| Some(exemption.host) != leader_with_wrong_clock);
 
-        let Some(host) = wrong else { return };
+        let Some(host) = leader_with_wrong_clock else { return };
         for project in picture.projects.keys() {
             picture.exemptions.open(Reason::WrongClock, host, project, picture.now);
         }
     }
 }
 
-/// A host in trouble does not learn what the fleet decides.
+/// A host in trouble does not learn what the fleet decides. So it may restart a worker that was
+/// replaced, until it has had the time to catch up.
 fn follow_troubles(picture: &Picture) {
     let exemptions = &picture.exemptions;
     let is_well = |host: HostId| is_sound(&picture.condition(host));
@@ -118,7 +131,7 @@ fn follow_troubles(picture: &Picture) {
             exemptions.open(Reason::Restart, host, project, picture.now);
         }
     }
-    exemptions.close(Reason::Restart, picture.now + CATCH_UP_MS, |it| is_well(it.host));
+    exemptions.close(Reason::Restart, picture.now + CATCH_UP_MS, |exemption| is_well(exemption.host));
 }
 
 /// Whether a host that was declared off has had the time to learn that, and to act on it.
@@ -131,6 +144,6 @@ fn has_caught_up(picture: &Picture, exemption: &Exemption) -> bool {
         && picture
             .running
             .values()
-            .any(|it| exemption.is_for(it.host, &it.service.0) && it.at < exemption.from);
+            .any(|start| exemption.is_for(start.host, start.project()) && start.at < exemption.from);
     is_back && !has_orphan
 }

@@ -15,32 +15,38 @@ mod uptime;
 mod writers;
 
 use self::grants::Grants;
-use self::picture::{Picture, Start};
+use self::picture::{Ended, Picture, Start};
 use crate::observation::applications::AppEvent;
 use crate::observation::exemptions::Excused;
 use crate::observation::{Checker, Observation, Property, Seen, Verified, Violation};
 use crate::plan::Plan;
 
-/// A promise. The picture is as it was just before the event. `Err`: how the promise is broken.
+/// A promise, which judges the events of a simulated run.
+///
+/// Each method gets the picture as it was just before the event. It returns whether it has checked
+/// something, for the count in the report, or an error that says how the promise is broken.
 trait Promise: Default + Send + 'static {
     const NAME: &'static str;
     const PROPERTY: Property;
     /// What the checked events are, for the report.
     const CHECKED: &'static str;
 
-    /// Each method returns whether it has checked something.
+    /// A container has started.
     fn started(&mut self, _: &Picture, _: &Start) -> Result<bool, String> {
         Ok(false)
     }
 
+    /// A running container has ended with this exit code.
     fn ended(&mut self, _: &Picture, _: &Start, _code: i64) -> Result<bool, String> {
         Ok(false)
     }
 
+    /// The guard has frozen a container.
     fn frozen(&mut self, _: &Picture, _: &Start) -> Result<bool, String> {
         Ok(false)
     }
 
+    /// A frozen container runs again.
     fn thawed(&mut self, _: &Picture, _: &Start) -> Result<bool, String> {
         Ok(false)
     }
@@ -50,12 +56,15 @@ trait Promise: Default + Send + 'static {
         self.ended(picture, start, code)
     }
 
+    /// Anything else has happened to the projects.
     fn event(&mut self, _: &Picture, _: &AppEvent) -> Result<bool, String> {
         Ok(false)
     }
 }
 
-struct Kept<P> {
+/// Checks one promise. Each has a picture of its own, so that the report can say which promise has
+/// used which exemption.
+struct PromiseChecker<P> {
     picture: Picture,
     grants: Grants,
     promise: P,
@@ -65,7 +74,7 @@ struct Kept<P> {
 /// The checkers of all promises.
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     fn of<P: Promise>(plan: &Plan) -> Box<dyn Checker> {
-        Box::new(Kept {
+        Box::new(PromiseChecker {
             picture: Picture::new(plan),
             grants: Grants::default(),
             promise: P::default(),
@@ -92,7 +101,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     all.into_iter().map(|of| of(plan)).collect()
 }
 
-impl<P: Promise> Checker for Kept<P> {
+impl<P: Promise> Checker for PromiseChecker<P> {
     fn name(&self) -> &'static str {
         P::NAME
     }
@@ -100,6 +109,7 @@ impl<P: Promise> Checker for Kept<P> {
     fn see(&mut self, Observation { at_ns, seen }: &Observation) -> Result<(), Violation> {
         let Self { picture, grants, promise, .. } = self;
         picture.now = at_ns / 1_000_000;
+        // In each arm, the promise judges the event before the picture records it.
         let outcome = match seen {
             Seen::ContainerStarted { host, start, name, labels } => {
                 let Some(new) = picture.describe(*host, name, labels) else { return Ok(()) };
@@ -110,7 +120,7 @@ impl<P: Promise> Checker for Kept<P> {
             Seen::ContainerFrozen { start, is_frozen: true, .. } => {
                 let Some(old) = picture.running.remove(start) else { return Ok(()) };
                 let outcome = promise.frozen(picture, &old);
-                picture.ended.push((old.clone(), picture.now));
+                picture.ended.push(Ended { start: old.clone(), at: picture.now });
                 picture.frozen.insert(*start, old);
                 outcome
             }
@@ -126,16 +136,18 @@ impl<P: Promise> Checker for Kept<P> {
             Seen::ContainerEnded { start, code, .. } => {
                 let Some(old) = picture.running.remove(start) else { return Ok(()) };
                 let outcome = promise.ended(picture, &old, *code);
-                picture.ended.push((old, picture.now));
+                picture.ended.push(Ended { start: old, at: picture.now });
                 outcome
             }
             Seen::App(event) => promise.event(picture, event).inspect(|_| picture.note(event)),
             _ => Ok(false),
         };
+
         grants.see(picture, seen);
         let violation =
             |what| Violation { promise: P::PROPERTY, checker: P::NAME.to_owned(), at_ns: *at_ns, what };
-        self.checked += u64::from(outcome.map_err(violation)?);
+        let has_checked = outcome.map_err(violation)?;
+        self.checked += u64::from(has_checked);
         Ok(())
     }
 

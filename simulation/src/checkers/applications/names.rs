@@ -7,38 +7,53 @@ use super::Promise;
 use super::picture::{HEALTHY_AFTER, Picture, is_sound};
 use crate::checkers::exemptions::FLEET;
 use crate::observation::Property;
-use crate::observation::applications::{AppEvent, CERTIFICATE_LIFETIME_MS, IngressEvent};
+use crate::observation::applications::{AppEvent, CERTIFICATE_LIFETIME_MS, HostCondition, IngressEvent};
 use crate::observation::exemptions::Reason;
 use crate::plan::HostId;
 
-/// The first pause after a failure, with room for clocks that differ.
+/// The first pause after a failed order of a certificate, with room for clocks that differ.
 const PAUSE_MS: u64 = 100_000;
 /// How long an authority may remember an old DNS record, with room for clocks that differ.
 const DNS_CACHE_MS: u64 = 50_000;
-/// From the move of a name until it is owed a certificate. Its first pause is longer.
+/// From the time at which a name's DNS record leads to the fleet until the name is owed a
+/// certificate. That is less than its pause after a failure.
 const MOVE_NOTICED_WITHIN_MS: u64 = 75_000;
+/// How long a proxy in a calm fleet may lack a certificate.
 const CERTIFIED_WITHIN_MS: u64 = 25_000;
-/// As for a port. Some simulated networks are far slower than a LAN.
+/// How long the floating address may be out of reach: as long as a port. Some simulated networks
+/// are far slower than a LAN.
 const MOVED_WITHIN_MS: u64 = 15_000;
+/// A canary is owed only if all hosts could serve the old version for this long.
+const SERVED_FOR_MS: u64 = 60_000;
 
 /// The host names of the workload end with their project and a zone.
 fn project_of(name: &str) -> &str {
     name.rsplit('.').nth(1).unwrap_or(name)
 }
 
+/// The last time that the fleet has tried to prove a name to the certificate authority, or that the
+/// name has moved to the fleet.
 struct Challenge {
     at: u64,
     next_allowed: u64,
 }
 
-/// The fleet has one account. It proves a name again only for a renewal, after its pause, or after
-/// a move.
+/// The fleet has one account at the certificate authority. It proves a name again only for a
+/// renewal, after the pause that follows a failure, or after the name has moved.
 #[derive(Default)]
 pub(super) struct Orders {
     /// When the account was created.
     account: Option<u64>,
     /// The last one of each name.
     challenges: BTreeMap<String, Challenge>,
+}
+
+/// Whether the fleet may have forgotten the `last` order, or a wrong clock has hidden how recent it
+/// is.
+fn excuses_early_order(picture: &Picture, project: &str, last: &Challenge) -> bool {
+    picture.excuses_project(Reason::Recovery, project, last.at)
+        || picture.excuses_project(Reason::WrongClock, project, last.at)
+        || picture.excuses_project(Reason::WrongClock, project, picture.now)
 }
 
 impl Promise for Orders {
@@ -57,12 +72,13 @@ impl Promise for Orders {
             }
             AppEvent::Ingress(IngressEvent::Challenged { name, is_proved }) => {
                 let at = picture.now;
-                let next_allowed = at + if *is_proved { CERTIFICATE_LIFETIME_MS / 3 } else { PAUSE_MS };
-                if let Some(last) = self.challenges.insert(name.clone(), Challenge { at, next_allowed })
+                // A certificate is not renewed in the first third of its life.
+                let pause_ms = if *is_proved { CERTIFICATE_LIFETIME_MS / 3 } else { PAUSE_MS };
+                let last =
+                    self.challenges.insert(name.clone(), Challenge { at, next_allowed: at + pause_ms });
+                if let Some(last) = last
                     && let Some(ms) = last.next_allowed.checked_sub(at)
-                    && !picture.excuses_project(Reason::Recovery, project_of(name), last.at)
-                    && !picture.excuses_project(Reason::WrongClock, project_of(name), last.at)
-                    && !picture.excuses_project(Reason::WrongClock, project_of(name), at)
+                    && !excuses_early_order(picture, project_of(name), &last)
                 {
                     return Err(format!("{name} was ordered again, {ms} ms too early"));
                 }
@@ -81,20 +97,55 @@ impl Promise for Orders {
 /// In a calm fleet, each proxy has a valid certificate for each name that the authority accepts.
 #[derive(Default)]
 pub(super) struct Certificates {
-    /// Each with the time of its move, if it has moved since.
-    refused: BTreeMap<String, Option<u64>>,
+    /// The names that the authority has refused.
+    refused: BTreeMap<String, Refusal>,
+    /// Since when the proxy of a host has lacked a certificate that a name is owed.
     lacking: BTreeMap<(String, HostId), u64>,
 }
 
+enum Refusal {
+    Stands,
+    /// The name's DNS record has led to the fleet since this time.
+    MovedAt(u64),
+}
+
 impl Certificates {
+    /// Whether the fleet may leave a name without a certificate: the authority has refused the
+    /// name, and the fleet need not have noticed yet that it has moved.
     fn may_pause(&self, picture: &Picture, name: &str) -> bool {
-        let has_noticed = |moved: u64| {
-            let age_ms = picture.now - moved;
-            age_ms > MOVE_NOTICED_WITHIN_MS
-                && picture.is_calm_for(age_ms)
-                && !picture.excuses_project(Reason::WrongClock, project_of(name), moved)
+        let moved = match self.refused.get(name) {
+            None => return false,
+            Some(Refusal::Stands) => return true,
+            Some(Refusal::MovedAt(moved)) => *moved,
         };
-        self.refused.get(name).is_some_and(|moved| !moved.is_some_and(has_noticed))
+        let age_ms = picture.now - moved;
+        let must_have_noticed = age_ms > MOVE_NOTICED_WITHIN_MS
+            && picture.is_calm_for(age_ms)
+            && !picture.excuses_project(Reason::WrongClock, project_of(name), moved);
+        !must_have_noticed
+    }
+
+    /// Judges the names that a host's proxy serves without a valid certificate now.
+    fn look(&mut self, picture: &Picture, uncertified: &[(String, HostId)]) -> Result<bool, String> {
+        let is_calm = picture.is_calm_for(0);
+        let owed = uncertified.iter().filter(|(name, _)| is_calm && !self.may_pause(picture, name));
+        let lacking_since = |site: &(String, HostId)| self.lacking.get(site).copied().unwrap_or(picture.now);
+        self.lacking = owed.map(|site| (site.clone(), lacking_since(site))).collect();
+
+        for ((name, host), since) in &self.lacking {
+            let is_overdue =
+                since + CERTIFIED_WITHIN_MS < picture.now && picture.is_calm_for(CERTIFIED_WITHIN_MS);
+            if is_overdue
+                && !picture.excuses_project(
+                    Reason::WrongClock,
+                    project_of(name),
+                    picture.now - CERTIFIED_WITHIN_MS,
+                )
+            {
+                return Err(format!("h{host} has no valid certificate for {name}"));
+            }
+        }
+        Ok(is_calm)
     }
 }
 
@@ -106,42 +157,27 @@ impl Promise for Certificates {
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Ingress(IngressEvent::Challenged { name, is_proved: false }) => {
-                self.refused.insert(name.clone(), None);
+                self.refused.insert(name.clone(), Refusal::Stands);
             }
             AppEvent::Ingress(IngressEvent::Moved { name }) => {
-                self.refused.insert(name.clone(), Some(picture.now));
+                self.refused.insert(name.clone(), Refusal::MovedAt(picture.now));
+            }
+            AppEvent::Ingress(IngressEvent::Seen { uncertified, .. }) => {
+                return self.look(picture, uncertified);
             }
             _ => {}
         }
-        let AppEvent::Ingress(IngressEvent::Seen { uncertified, .. }) = event else { return Ok(false) };
-        let is_owed = picture.is_calm_for(0);
-        let since =
-            |key: &(String, HostId)| (key.clone(), self.lacking.get(key).copied().unwrap_or(picture.now));
-        self.lacking = uncertified
-            .iter()
-            .filter(|(name, _)| is_owed && !self.may_pause(picture, name))
-            .map(since)
-            .collect();
-        let late = self.lacking.iter().find(|((name, _), since)| {
-            **since + CERTIFIED_WITHIN_MS < picture.now
-                && picture.is_calm_for(CERTIFIED_WITHIN_MS)
-                && !picture.excuses_project(
-                    Reason::WrongClock,
-                    project_of(name),
-                    picture.now - CERTIFIED_WITHIN_MS,
-                )
-        });
-        late.map_or(Ok(is_owed), |((name, host), _)| {
-            Err(format!("h{host} has no valid certificate for {name}"))
-        })
+        Ok(false)
     }
 }
 
-/// A term has one holder, so that of two one yields. The majority soon reaches a holder.
+/// Each term of the floating address has one holder, so that of two holders the one with the older
+/// term yields. The hosts of the majority soon reach a holder.
 #[derive(Default)]
 pub(super) struct FloatingAddress {
     /// The holders of each term, and when each was first seen.
     terms: BTreeMap<u32, BTreeMap<HostId, u64>>,
+    /// Since when no sound host has reached a holder.
     adrift_since: Option<u64>,
 }
 
@@ -164,15 +200,19 @@ impl Promise for FloatingAddress {
             }
             known.insert(*host, picture.now);
         }
-        let sound = Vec::from_iter(
-            picture.hosts().filter(|host| picture.held(*host, picture.last(HEALTHY_AFTER), is_sound)),
-        );
-        let is_adrift = !sound.is_empty() && sound.iter().all(|host| adrift.contains(host));
-        self.adrift_since = is_adrift.then(|| self.adrift_since.unwrap_or(picture.now));
-        match self.adrift_since.is_some_and(|since| since + MOVED_WITHIN_MS < picture.now) {
-            true => Err("the majority reaches no holder of the floating address".to_owned()),
-            false => Ok(true),
+
+        let is_ready = |host: &HostId| picture.held(*host, picture.last(HEALTHY_AFTER), is_sound);
+        let ready_hosts = Vec::from_iter(picture.hosts().filter(is_ready));
+        let is_adrift = !ready_hosts.is_empty() && ready_hosts.iter().all(|host| adrift.contains(host));
+        if !is_adrift {
+            self.adrift_since = None;
+            return Ok(true);
         }
+        let since = *self.adrift_since.get_or_insert(picture.now);
+        if since + MOVED_WITHIN_MS < picture.now {
+            return Err("the majority reaches no holder of the floating address".to_owned());
+        }
+        Ok(true)
     }
 }
 
@@ -180,10 +220,52 @@ impl Promise for FloatingAddress {
 /// added.
 #[derive(Default)]
 pub(super) struct Rollouts {
-    /// By project: its replicas and its revision.
-    last: BTreeMap<String, (u32, u64)>,
-    /// The projects that have had a reason to differ.
+    /// By project.
+    last: BTreeMap<String, Replicas>,
+    /// The projects that are no longer judged: they were removed or restored, or have run a bad
+    /// version.
     excused: BTreeSet<String>,
+}
+
+/// How many replicas a project's web service should have, as of one revision.
+#[derive(Clone, Copy)]
+struct Replicas {
+    wanted: u32,
+    revision: u64,
+}
+
+impl Rollouts {
+    /// `erring` are the projects in which a bad version gets its full share of requests.
+    fn check_canaries(&mut self, picture: &Picture, erring: &[String]) -> Result<(), String> {
+        // Without an old container that serves, any version is better than none.
+        let can_serve = |host: &HostCondition| host.has_engine && host.is_reachable && !host.is_lost;
+        let was_served =
+            || picture.hosts().all(|host| picture.held(host, picture.last(SERVED_FOR_MS), can_serve));
+
+        for project in erring {
+            let is_first_sighting = self.excused.insert(project.clone());
+            if is_first_sighting
+                && was_served()
+                && picture.shape(project).has_canary()
+                && picture.is_calm_for(HEALTHY_AFTER)
+            {
+                return Err(format!("a version of {project} that fails requests has passed its canary"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_replicas(&mut self, project: &str, new: Replicas) -> Result<(), String> {
+        let Some(old) = self.last.insert(project.to_owned(), new) else { return Ok(()) };
+        if new.revision > old.revision && new.wanted < old.wanted {
+            let Replicas { wanted, revision } = new;
+            return Err(format!(
+                "deploy {revision} has taken {project} from {} to {wanted} replicas",
+                old.wanted
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl Promise for Rollouts {
@@ -194,36 +276,17 @@ impl Promise for Rollouts {
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Removed { project } | AppEvent::Allowed { project, .. } => {
-                _ = self.excused.insert(project.clone())
+                self.excused.insert(project.clone());
             }
             AppEvent::Ingress(IngressEvent::Seen { erring, .. }) => {
-                // Without an old container that serves, any version is better than none.
-                let was_served = |project: &String| {
-                    picture.hosts().all(|host| {
-                        picture.held(host, picture.last(60_000), |it| {
-                            it.has_engine && it.is_reachable && !it.is_lost
-                        })
-                    }) && picture.shape(project).has_canary()
-                };
-                let passed = erring.iter().find(|project| {
-                    self.excused.insert((*project).clone())
-                        && was_served(project)
-                        && picture.is_calm_for(HEALTHY_AFTER)
-                });
-                return passed.map_or(Ok(true), |project| {
-                    Err(format!("a version of {project} that fails requests has passed its canary"))
-                });
+                self.check_canaries(picture, erring)?;
+                return Ok(true);
             }
             AppEvent::Ingress(IngressEvent::Replicas { project, wanted, revision })
                 if !self.excused.contains(project) =>
             {
-                let more = self
-                    .last
-                    .insert(project.clone(), (*wanted, *revision))
-                    .filter(|(before, then)| before > wanted && then < revision);
-                return more.map_or(Ok(true), |(before, _)| {
-                    Err(format!("deploy {revision} has taken {project} from {before} to {wanted} replicas"))
-                });
+                self.check_replicas(project, Replicas { wanted: *wanted, revision: *revision })?;
+                return Ok(true);
             }
             _ => {}
         }

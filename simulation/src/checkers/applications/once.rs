@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Promise;
-use super::picture::{Picture, Start, is_sound};
+use super::picture::{Picture, Span, Start, is_sound};
 use crate::observation::Property;
 use crate::observation::applications::{AppEvent, HOOK, JOB, ServiceId};
 
@@ -13,10 +13,20 @@ const REPORT_MS: u64 = 5_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Once {
-    /// The last entry of each ledger.
+    /// The last entry of each database's ledger, the list of its acknowledged writes.
     heads: BTreeMap<ServiceId, u64>,
     /// When a project has last begun on older data.
     set_back: BTreeMap<String, u64>,
+}
+
+impl Once {
+    /// Whether the fleet must still know of the job or hook `old`, which ran until `ended`.
+    fn must_remember(&self, picture: &Picture, old: &Start, ended: u64) -> bool {
+        let is_undone = self.set_back.get(old.project()).is_some_and(|at| *at >= old.at);
+        let is_lost = picture.condition(old.host).is_lost || picture.has_lost_volumes(old.host, old.at);
+        let could_report = picture.held(old.host, Span { from: old.at, to: ended + REPORT_MS }, is_sound);
+        !is_undone && !is_lost && could_report && !picture.was_removed(old)
+    }
 }
 
 impl Promise for Once {
@@ -25,33 +35,35 @@ impl Promise for Once {
     const CHECKED: &'static str = "jobs and hooks have started once for each version";
 
     fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
-        let (project, service) = &new.service;
-        if service != JOB && service != HOOK {
+        if ![JOB, HOOK].contains(&new.service_name()) {
             return Ok(false);
         }
-        let running = picture.running.values().map(|it| (it, picture.now));
-        let mut earlier = running.chain(picture.ended.iter().map(|(it, at)| (it, *at)));
-        let counts = |(old, ended): &(&Start, u64)| {
-            let is_same = (&old.service, old.version) == (&new.service, new.version);
-            let is_undone = self.set_back.get(project).is_some_and(|at| *at >= old.at);
-            let is_lost = picture.condition(old.host).is_lost || picture.has_lost_volumes(old.host, old.at);
-            let is_reported = picture.held(old.host, (old.at, ended + REPORT_MS), is_sound);
-            is_same && !is_undone && !is_lost && is_reported && !picture.was_removed(old)
-        };
-        earlier
-            .find(counts)
-            .map_or(Ok(true), |(old, _)| Err(format!("{new} has started, although {old} had")))
+        let running = picture.running.values().map(|start| (start, picture.now));
+        let ended = picture.ended.iter().map(|ended| (&ended.start, ended.at));
+        for (old, ran_until) in running.chain(ended) {
+            let is_same = old.service == new.service && old.version == new.version;
+            if is_same && self.must_remember(picture, old, ran_until) {
+                return Err(format!("{new} has started, although {old} had"));
+            }
+        }
+        Ok(true)
     }
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
-        let project = match event {
+        match event {
             AppEvent::Wrote { service, entry, parent, .. } => {
-                (self.heads.insert(service.clone(), *entry) != *parent).then_some(&service.0)
+                // A write that does not follow the last one shows a return to older data.
+                let head = self.heads.insert(service.clone(), *entry);
+                if head != *parent {
+                    let (project, _) = service;
+                    self.set_back.insert(project.clone(), picture.now);
+                }
             }
-            AppEvent::Allowed { project, .. } => Some(project),
-            _ => None,
-        };
-        self.set_back.extend(project.map(|project| (project.clone(), picture.now)));
+            AppEvent::Allowed { project, .. } => {
+                self.set_back.insert(project.clone(), picture.now);
+            }
+            _ => {}
+        }
         Ok(false)
     }
 }

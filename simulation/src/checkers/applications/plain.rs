@@ -17,7 +17,9 @@ use crate::observation::applications::{AppEvent, Claim, DATABASE, Mishap};
 use crate::plan::HostId;
 use crate::plan::applications::{POINT_INTERVAL_MS, ProjectShape, Protection};
 
+/// The longest sudden trouble for which the promise holds.
 const TROUBLE_MAX_MS: u64 = 60_000;
+/// How much longer than a plain container a project may be down.
 const SURCHARGE_MAX_MS: u64 = 5_000;
 /// A shorter wait ends this much after the longest trouble that it outlasts: for the lease's
 /// margin, and for the node's start.
@@ -32,93 +34,150 @@ const PROBLEM_WITHIN_MS: u64 = 15_000;
 #[derive(Debug, Default)]
 struct Cost {
     down_ms: u64,
+    /// How long a plain container on the project's host was down.
     plain_down_ms: u64,
     has_lost_writes: bool,
 }
 
+/// A time in which some host or the network has not worked.
 #[derive(Debug, Default)]
 struct Trouble {
     began: u64,
+    /// The last time at which something has not worked.
     ended: u64,
     /// The hosts whose nodes have announced their stop.
     announced: BTreeSet<HostId>,
     /// A node or the network has failed without a notice.
     is_sudden: bool,
+    /// By project.
     costs: BTreeMap<String, Cost>,
+}
+
+/// The containers with `--restart always` on one host, with which the projects are compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PlainContainers {
+    Down,
+    StartedAt(u64),
+}
+
+#[derive(Debug)]
+struct LostWrites {
+    at: u64,
+    project: String,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Plain {
     /// By project: the host on which it ran before the trouble.
     hosts: BTreeMap<String, HostId>,
-    /// By host: when its plain containers have last started. `None`: they are down.
-    started: BTreeMap<HostId, Option<u64>>,
+    /// A host without an entry has had no trouble.
+    plain: BTreeMap<HostId, PlainContainers>,
     /// By project: the last entry of its ledger.
     heads: BTreeMap<String, u64>,
-    first_loss: Option<(u64, String)>,
+    first_loss: Option<LostWrites>,
     trouble: Option<Trouble>,
+    /// The time of the last look.
     looked: u64,
 }
 
 impl Plain {
+    /// The present trouble. One begins if there is none.
     fn trouble(&mut self, now: u64) -> &mut Trouble {
         self.trouble.get_or_insert(Trouble { began: now, ended: now, ..Trouble::default() })
     }
 
-    /// `sites`: the projects whose port a client could reach through some host.
+    /// Adds the time since the last look to the costs, and judges a trouble that is over. `sites`
+    /// are the projects whose port a client could reach through some host.
     fn look(&mut self, picture: &Picture, sites: &[String]) -> Result<bool, String> {
         let now = picture.now;
-        let step_ms = now - std::mem::replace(&mut self.looked, now);
+        let step_ms = now - self.looked;
+        self.looked = now;
+
         let is_commanded = picture.projects.keys().any(|project| picture.is_busy(project));
-        for host in picture.hosts().filter(|_| !is_commanded) {
-            let condition = picture.condition(host);
-            if !is_sound(&condition) || !condition.is_reachable {
-                let has_power = self.started.get(&host) != Some(&None);
-                let trouble = self.trouble(now);
-                let is_cut = has_power && !condition.is_reachable;
-                trouble.is_sudden |= is_cut || !condition.has_node && !trouble.announced.contains(&host);
-                trouble.ended = now;
-            }
+        if !is_commanded {
+            self.notice_trouble(picture);
+        }
+        for shape in picture.shapes() {
+            self.add_downtime(picture, shape, sites, step_ms);
         }
 
-        for shape in picture.shapes().iter().filter(|shape| shape.start_ms.is_some()) {
-            let has_started = |at: u64| Some(now - at) >= shape.start_ms;
-            let mut containers = picture.running.values().filter(|it| it.service.0 == shape.name);
-            let Some(trouble) = &mut self.trouble else {
-                self.hosts.extend(containers.next().map(|it| (shape.name.clone(), it.host)));
-                continue;
-            };
-            let serves = match shape.database {
-                Some(_) => containers.any(|it| it.service.1 == DATABASE && has_started(it.at)),
-                None => sites.contains(&shape.name),
-            };
-            let plain = self.hosts.get(&shape.name).and_then(|host| self.started.get(host));
-            let cost = trouble.costs.entry(shape.name.clone()).or_default();
-            cost.down_ms += if serves { 0 } else { step_ms };
-            cost.plain_down_ms +=
-                if plain.is_none_or(|at| at.is_some_and(has_started)) { 0 } else { step_ms };
-        }
-
-        let Some(trouble) = self.trouble.take_if(|it| now > it.ended + AFTERMATH_MS) else {
+        let Some(trouble) = self.trouble.take_if(|trouble| now > trouble.ended + AFTERMATH_MS) else {
             return Ok(false);
         };
-        trouble.costs.iter().try_for_each(|(name, cost)| trouble.judge(picture.shape(name), cost))?;
+        for (project, cost) in &trouble.costs {
+            trouble.judge(picture.shape(project), cost)?;
+        }
         Ok(true)
+    }
+
+    /// Begins or prolongs a trouble if any host is not well.
+    fn notice_trouble(&mut self, picture: &Picture) {
+        for host in picture.hosts() {
+            let condition = picture.condition(host);
+            if is_sound(&condition) && condition.is_reachable {
+                continue;
+            }
+            let has_power = self.plain.get(&host) != Some(&PlainContainers::Down);
+            let is_cut_off = has_power && !condition.is_reachable;
+
+            let trouble = self.trouble(picture.now);
+            let has_node_failed = !condition.has_node && !trouble.announced.contains(&host);
+            trouble.is_sudden |= is_cut_off || has_node_failed;
+            trouble.ended = picture.now;
+        }
+    }
+
+    /// During a trouble, adds `step_ms` to the downtime of a project that does not serve, and to
+    /// that of a plain container that would not. Between troubles, notes the project's host.
+    fn add_downtime(&mut self, picture: &Picture, shape: &ProjectShape, sites: &[String], step_ms: u64) {
+        let Some(start_ms) = shape.start_ms else { return };
+        let mut containers = picture.running.values().filter(|start| start.project() == shape.name);
+        let Some(trouble) = &mut self.trouble else {
+            if let Some(container) = containers.next() {
+                self.hosts.insert(shape.name.clone(), container.host);
+            }
+            return;
+        };
+
+        let is_ready = |started_at: u64| picture.now - started_at >= start_ms;
+        let serves = match shape.database {
+            Some(_) => containers.any(|start| start.service_name() == DATABASE && is_ready(start.at)),
+            None => sites.contains(&shape.name),
+        };
+        let plain_serves = match self.hosts.get(&shape.name).and_then(|host| self.plain.get(host)) {
+            None => true,
+            Some(PlainContainers::Down) => false,
+            Some(PlainContainers::StartedAt(at)) => is_ready(*at),
+        };
+
+        let cost = trouble.costs.entry(shape.name.clone()).or_default();
+        if !serves {
+            cost.down_ms += step_ms;
+        }
+        if !plain_serves {
+            cost.plain_down_ms += step_ms;
+        }
     }
 }
 
 impl Trouble {
+    /// Fails if the trouble has cost a project writes, or more uptime than the promise allows.
     fn judge(&self, shape: &ProjectShape, cost: &Cost) -> Result<(), String> {
         let length_ms = self.ended - self.began;
         let covered_ms = shape.wait_ms.map_or(TROUBLE_MAX_MS, |wait_ms| wait_ms - WAIT_MARGIN_MS);
+        // After a longer trouble, the project may fail over.
         if self.is_sudden && length_ms > covered_ms {
             return Ok(());
         }
+
         let name = &shape.name;
         let kind = if self.is_sudden { "a sudden trouble" } else { "a trouble without a failed node" };
         if cost.has_lost_writes {
             return Err(format!("{name} has lost writes in {kind} of {length_ms} ms"));
         }
+
+        // A host that is cut off must freeze its containers before more than `--max-loss` is at
+        // stake.
         let must_stop_writing = self.is_sudden && length_ms + WAIT_MARGIN_MS > writing_max_ms(shape);
         if !must_stop_writing && cost.down_ms > cost.plain_down_ms + SURCHARGE_MAX_MS {
             let Cost { down_ms, plain_down_ms, .. } = cost;
@@ -152,20 +211,28 @@ impl Promise for Plain {
         }
         match event {
             AppEvent::Served { sites } => return self.look(picture, sites),
-            AppEvent::Plain { host, runs } => _ = self.started.insert(*host, runs.then_some(now)),
-            // The plain container beside it fails too, and its engine is about to.
-            AppEvent::Mishap { host, mishap: Mishap::Crash, .. } => _ = self.started.insert(*host, None),
-            AppEvent::Stopping { host } => _ = self.trouble(now).announced.insert(*host),
+            AppEvent::Plain { host, runs } => {
+                let state = if *runs { PlainContainers::StartedAt(now) } else { PlainContainers::Down };
+                self.plain.insert(*host, state);
+            }
+            // The plain container beside the crashed one fails too, and its engine is about to.
+            AppEvent::Mishap { host, mishap: Mishap::Crash, .. } => {
+                self.plain.insert(*host, PlainContainers::Down);
+            }
+            AppEvent::Stopping { host } => {
+                self.trouble(now).announced.insert(*host);
+            }
             AppEvent::Wrote { service: (project, _), entry, parent, .. } => {
+                // A write that does not follow the last one shows that writes are lost.
                 let head = self.heads.insert(project.clone(), *entry);
                 if head.is_some() && head != *parent {
-                    self.first_loss.get_or_insert((now, project.clone()));
+                    self.first_loss.get_or_insert(LostWrites { at: now, project: project.clone() });
                     self.trouble(now).costs.entry(project.clone()).or_default().has_lost_writes = true;
                 }
             }
             AppEvent::Claimed { by, asked_ms, claim: Claim::NoProblem } => {
-                if let Some((_, project)) =
-                    self.first_loss.as_ref().filter(|(at, _)| at + PROBLEM_WITHIN_MS < *asked_ms)
+                if let Some(LostWrites { at, project }) = &self.first_loss
+                    && at + PROBLEM_WITHIN_MS < *asked_ms
                 {
                     return Err(format!(
                         "h{by} says that there is no problem, but {project} has lost writes"

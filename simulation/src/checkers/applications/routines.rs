@@ -1,5 +1,6 @@
 //! The promises Once and Truth for scheduled jobs, automatic deploys and notifications.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use longshore_api::types::OneOffView;
@@ -15,19 +16,31 @@ use crate::runtime::EPOCH_UNIX_MS;
 
 /// A calm fleet looks at a repository within this time.
 const ACTS_WITHIN_MS: u64 = 45_000;
+/// A full list of results keeps its last run and the unfinished ones, however old they are. So this
+/// many of its first entries may have gaps between them.
+const OLD_RESULTS_MAX: usize = 3;
 
 /// Whether the project's record may have begun anew since this start, so that its name can repeat.
 fn may_have_forgotten(picture: &Picture, start: &Start) -> bool {
-    picture.was_removed(start) || picture.excuses_project(Reason::Recovery, &start.service.0, start.at)
+    picture.was_removed(start) || picture.excuses_project(Reason::Recovery, start.project(), start.at)
 }
 
-/// The same for a listed run, which may have had no container.
+/// Whether the project's record may have begun anew since a listed run was due. That run may have
+/// had no container.
 fn may_have_forgotten_after(picture: &Picture, project: &str, run: &OneOffView) -> bool {
-    let ahead = picture.clocks_ahead.values().copied().max().unwrap_or(0);
-    let due = run.due_at_ms.unwrap_or(0).saturating_sub(EPOCH_UNIX_MS.saturating_add_signed(ahead));
-    [Reason::Removal, Reason::Recovery]
-        .into_iter()
-        .any(|reason| picture.excuses_project(reason, project, due))
+    // The due time is by some host's wall clock. The clock that is furthest ahead gives the
+    // earliest simulated time.
+    let ahead_ms = picture.clocks_ahead.values().copied().max().unwrap_or(0);
+    let due = run.due_at_ms.unwrap_or(0).saturating_sub(EPOCH_UNIX_MS.saturating_add_signed(ahead_ms));
+    picture.excuses_project(Reason::Removal, project, due)
+        || picture.excuses_project(Reason::Recovery, project, due)
+}
+
+/// A listed run of a scheduled job.
+struct DueRun<'a> {
+    run: &'a OneOffView,
+    /// Its due time, counted in periods of the schedule.
+    number: u64,
 }
 
 /// Each due time has one entry, and each entry one start at most. Runs of a job do not overlap.
@@ -40,35 +53,39 @@ impl Promise for DueTimes {
     const CHECKED: &'static str = "runs of jobs and hooks have started once, and no due time is lost";
 
     fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
-        if ![REPORT, HOOK].contains(&new.service.1.as_str()) {
+        if ![REPORT, HOOK].contains(&new.service_name()) {
             return Ok(false);
         }
         if picture.ran_since(0).any(|old| old.name == new.name && !may_have_forgotten(picture, old)) {
             return Err(format!("{} has started twice", new.name));
         }
-        let is_known = |old: &&Start| {
-            picture.held(old.host, (old.at.saturating_sub(HEALTHY_AFTER), picture.now), is_sound)
-                && !may_have_forgotten(picture, old)
-        };
-        picture
-            .copies(&new.service)
-            .find(is_known)
-            .map_or(Ok(true), |old| Err(format!("{} has started beside {}", new.name, old.name)))
+
+        for old in picture.copies(&new.service) {
+            // The fleet may have given up on a run whose host was in trouble.
+            let since_before_its_start = picture.until_now(old.at.saturating_sub(HEALTHY_AFTER));
+            if picture.held(old.host, since_before_its_start, is_sound) && !may_have_forgotten(picture, old) {
+                return Err(format!("{} has started beside {}", new.name, old.name));
+            }
+        }
+        Ok(true)
     }
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let AppEvent::Listed { project, runs } = event else { return Ok(false) };
         let (_, period_ms) = picture.shape(project).routine.schedule();
-        let due = Vec::from_iter(runs.iter().filter_map(|it| Some((it, it.due_at_ms? / period_ms))));
-        // A full list keeps its last run, and those that are unfinished, however old they are.
-        let whole = due.iter().skip(if due.len() >= RESULTS_MAX { 3 } else { 0 });
-        for ((earlier, from), (later, to)) in whole.clone().zip(whole.skip(1)) {
-            if from + u64::from(earlier.times) != *to && !may_have_forgotten_after(picture, project, earlier)
-            {
-                let (name, times) = (&earlier.container, earlier.times);
+        let due = Vec::from_iter(
+            runs.iter().filter_map(|run| Some(DueRun { run, number: run.due_at_ms? / period_ms })),
+        );
+
+        // An entry stands for `times` due times in a row, and the next entry must begin after them.
+        let skipped = if due.len() >= RESULTS_MAX { OLD_RESULTS_MAX } else { 0 };
+        for (earlier, later) in due.iter().zip(due.iter().skip(1)).skip(skipped) {
+            let times = earlier.run.times;
+            let is_seamless = earlier.number + u64::from(times) == later.number;
+            if !is_seamless && !may_have_forgotten_after(picture, project, earlier.run) {
                 return Err(format!(
-                    "{name} stands for {times} due times from number {from}, but {} has number {to}",
-                    later.container
+                    "{} stands for {times} due times from number {}, but {} has number {}",
+                    earlier.run.container, earlier.number, later.run.container, later.number
                 ));
             }
         }
@@ -89,7 +106,7 @@ impl Results {
         match run.state.as_str() {
             "exited" => code == run.exit_code,
             "skipped" | "missed" | "not started" => {
-                code.is_none() && picture.running.values().all(|it| it.name != run.container)
+                code.is_none() && picture.running.values().all(|start| start.name != run.container)
             }
             _ => true,
         }
@@ -111,24 +128,54 @@ impl Promise for Results {
         let is_name_reused = |run: &OneOffView| {
             picture.ran_since(0).any(|old| old.name == run.container && may_have_forgotten(picture, old))
         };
-        let wrong = runs.iter().find(|run| !self.is_true(picture, run) && !is_name_reused(run));
-        wrong.map_or(Ok(!runs.is_empty()), |OneOffView { container, result, .. }| {
-            Err(format!(
-                "{container} is listed as {result:?}, but its exit code is {:?}",
-                self.exit_codes.get(container)
-            ))
-        })
+        for run in runs {
+            if !self.is_true(picture, run) && !is_name_reused(run) {
+                let OneOffView { container, result, .. } = run;
+                let code = self.exit_codes.get(container);
+                return Err(format!("{container} is listed as {result:?}, but its exit code is {code:?}"));
+            }
+        }
+        Ok(!runs.is_empty())
     }
 }
 
 /// Commits are deployed once, in their order, and soon.
 #[derive(Default)]
 pub(super) struct Commits {
-    last: BTreeMap<String, String>,
-    deployed_at: BTreeMap<String, u64>,
+    /// By project.
+    last: BTreeMap<String, DeployedCommit>,
     /// The projects that may get their last commit again, after a deploy by hand.
     resumed: BTreeSet<String>,
+    /// By project: when a commit was pushed that is not deployed yet.
     pushed: BTreeMap<String, u64>,
+}
+
+struct DeployedCommit {
+    /// The workload's commits sort in the order in which they were made.
+    commit: String,
+    at: u64,
+}
+
+impl Commits {
+    /// Notes a deploy. Fails if its commit is older than the last one, or repeats it without a
+    /// reason.
+    fn deployed(&mut self, picture: &Picture, project: &str, commit: &str) -> Result<(), String> {
+        self.pushed.remove(project);
+        let new = DeployedCommit { commit: commit.to_owned(), at: picture.now };
+        let Some(last) = self.last.insert(project.to_owned(), new) else { return Ok(()) };
+
+        let is_allowed = match commit.cmp(last.commit.as_str()) {
+            Ordering::Greater => true,
+            Ordering::Equal => {
+                self.resumed.contains(project) || picture.excuses_project(Reason::Recovery, project, last.at)
+            }
+            Ordering::Less => false,
+        };
+        if !is_allowed {
+            return Err(format!("{project} has got commit {commit} after {}", last.commit));
+        }
+        Ok(())
+    }
 }
 
 impl Promise for Commits {
@@ -138,26 +185,22 @@ impl Promise for Commits {
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
-            AppEvent::Pushed { project, is_awaited: false } => _ = self.resumed.insert(project.clone()),
-            AppEvent::Pushed { project, .. } => _ = self.pushed.insert(project.clone(), picture.now),
+            AppEvent::Pushed { project, is_awaited: false } => {
+                self.resumed.insert(project.clone());
+            }
+            AppEvent::Pushed { project, is_awaited: true } => {
+                self.pushed.insert(project.clone(), picture.now);
+            }
             AppEvent::CommitDeployed { project, commit } => {
-                self.pushed.remove(project);
-                let last_at = self.deployed_at.insert(project.clone(), picture.now).unwrap_or(0);
-                let is_resumed = self.resumed.contains(project);
-                let may_repeat = || is_resumed || picture.excuses_project(Reason::Recovery, project, last_at);
-                let last = self
-                    .last
-                    .insert(project.clone(), commit.clone())
-                    .filter(|last| last > commit || last == commit && !may_repeat());
-                return last
-                    .map_or(Ok(true), |last| Err(format!("{project} has got commit {commit} after {last}")));
+                self.deployed(picture, project, commit)?;
+                return Ok(true);
             }
             AppEvent::Tick { .. } if picture.is_calm_for(ACTS_WITHIN_MS) => {
-                let is_late = |(project, at): &(&String, &u64)| {
-                    picture.now > *at + ACTS_WITHIN_MS && picture.projects[*project].is_alone_since(**at)
-                };
-                if let Some((project, _)) = self.pushed.iter().find(is_late) {
-                    return Err(format!("the last commit of {project} is not deployed"));
+                for (project, pushed) in &self.pushed {
+                    let is_late = picture.now > pushed + ACTS_WITHIN_MS;
+                    if is_late && picture.projects[project].is_alone_since(*pushed) {
+                        return Err(format!("the last commit of {project} is not deployed"));
+                    }
                 }
             }
             _ => {}
@@ -169,10 +212,11 @@ impl Promise for Commits {
 /// A problem is announced once until it is over. A message that comes again is the same one.
 #[derive(Default)]
 pub(super) struct Messages {
-    /// By their numbers.
+    /// The messages so far, by their numbers.
     all: BTreeMap<u64, AppEvent>,
+    /// When the last message has arrived.
     last_at: u64,
-    /// With the time of the announcement.
+    /// When each problem was announced that is not over, by its code and its text.
     announced: BTreeMap<(String, String), u64>,
 }
 
@@ -187,6 +231,8 @@ impl Promise for Messages {
         if self.all.get(number) == Some(event) {
             return Ok(false);
         }
+
+        // After a recovery the fleet may have forgotten messages, and so use their numbers again.
         let is_forgotten = |at: u64| picture.excuses_project(Reason::Recovery, FLEET, at);
         let expected = self.all.keys().next_back().map_or(1, |last| last + 1);
         if *number != expected && !is_forgotten(self.last_at) {
@@ -197,9 +243,12 @@ impl Promise for Messages {
         self.last_at = picture.now;
 
         self.announced.retain(|problem, _| !ended.contains(problem));
-        let known =
+        let repeated =
             begun.iter().find(|problem| self.announced.get(*problem).is_some_and(|at| !is_forgotten(*at)));
         self.announced.extend(begun.iter().map(|problem| (problem.clone(), picture.now)));
-        known.map_or(Ok(true), |(_, what)| Err(format!("message {number} says again: {what}")))
+        if let Some((_, text)) = repeated {
+            return Err(format!("message {number} says again: {text}"));
+        }
+        Ok(true)
     }
 }

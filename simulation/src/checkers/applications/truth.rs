@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use super::Promise;
 use super::picture::{Picture, is_sound};
 use crate::observation::Property;
-use crate::observation::applications::{AppEvent, Claim, ServiceId};
+use crate::observation::applications::{AppEvent, Claim, ServiceId, WEB};
 use crate::plan::HostId;
 
+/// A claim may describe a state that is this old.
 const AGE_MAX_MS: u64 = 10_000;
 /// `health` names a problem within this time.
 const PROBLEM_WITHIN_MS: u64 = 15_000;
+/// A database that begins within this time after a point's time may still be in that point.
+const POINT_SLACK_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Truth {
@@ -21,63 +24,86 @@ pub(super) struct Truth {
 }
 
 impl Truth {
+    /// Judges a node's answer to a question that was `asked` at this time. The error continues the
+    /// sentence "h1 says that".
     fn judge(&self, picture: &Picture, asked: u64, claim: &Claim) -> Result<(), String> {
         let from = asked.saturating_sub(AGE_MAX_MS);
         match claim {
-            Claim::Running { project, services, version } => services.iter().try_for_each(|name| {
-                let service = (project.clone(), name.clone());
-                let mut ran = picture.ran_since(from).filter(|it| it.service == service);
-                let is_true = ran.any(|it| version.is_none_or(|version| version == it.version));
-                is_true
-                    .then_some(())
-                    .ok_or(format!("{project} runs deploy {version:?}, but its {name} does not"))
-            }),
+            Claim::Running { project, services, version } => {
+                for name in services {
+                    let has_run = picture.ran_since(from).any(|start| {
+                        let has_version = version.is_none_or(|version| version == start.version);
+                        start.project() == project && start.service_name() == name && has_version
+                    });
+                    if !has_run {
+                        return Err(format!("{project} runs deploy {version:?}, but its {name} does not"));
+                    }
+                }
+                Ok(())
+            }
             Claim::ContainerRuns { service, host } => {
-                let is_true = picture.ran_since(from).any(|it| (&it.service, it.host) == (service, *host));
-                is_true
-                    .then_some(())
-                    .ok_or(format!("{}/{} runs on h{host}, but it does not", service.0, service.1))
+                if picture.ran_since(from).any(|start| start.service == *service && start.host == *host) {
+                    return Ok(());
+                }
+                let (project, name) = service;
+                Err(format!("{project}/{name} runs on h{host}, but it does not"))
             }
             Claim::NoProblem => self.judge_health(picture, asked.saturating_sub(PROBLEM_WITHIN_MS)),
             Claim::Protected { project, is_elsewhere: false, .. } => {
                 Err(format!("{project} is protected, but only its own host has its point"))
             }
-            Claim::Protected { project, taken_ms, .. } => {
-                let is_left_out = |(service, begun): &(&ServiceId, &u64)| {
-                    let runs = picture.copies(service).any(|it| it.at < from);
-                    service.0 == *project && runs && (taken_ms + 1_000..from).contains(*begun)
-                };
-                let left_out = self.begun.iter().find(is_left_out);
-                left_out.map_or(Ok(()), |((_, name), _)| {
-                    Err(format!("{project} is protected, but no point has {name}"))
-                })
-            }
+            Claim::Protected { project, taken_ms, .. } => self.judge_point(picture, project, *taken_ms, from),
             Claim::Drained { host } => {
-                let is_left = |it: &&super::Start| it.host == *host && !it.is_foreign;
-                let left = picture
-                    .running
-                    .values()
-                    .find(is_left)
-                    .filter(|_| picture.held(*host, (asked, picture.now), is_sound));
-                left.map_or(Ok(()), |left| Err(format!("h{host} is drained, but {left} runs")))
+                // A host in trouble cannot learn that it must remove its containers.
+                let left = picture.running.values().find(|start| start.host == *host && !start.is_foreign);
+                if let Some(left) = left
+                    && picture.held(*host, picture.until_now(asked), is_sound)
+                {
+                    return Err(format!("h{host} is drained, but {left} runs"));
+                }
+                Ok(())
             }
         }
     }
 
-    fn judge_health(&self, picture: &Picture, from: u64) -> Result<(), String> {
-        for (project, handling) in picture.projects.iter().filter(|(name, _)| !picture.was_busy(name, from)) {
-            let has_run = |name: &&String| {
-                picture.ran_since(from).any(|it| it.service == (project.clone(), (*name).clone()))
-            };
-            if let Some(name) = handling.wanted.iter().find(|name| !has_run(name)) {
-                return Err(format!("there is no problem, but {project}/{name} is down"));
+    /// A project is not protected if one of its databases began after its newest point, which was
+    /// taken at `taken_ms`. The node need not know of a database that began after `from`.
+    fn judge_point(&self, picture: &Picture, project: &str, taken_ms: u64, from: u64) -> Result<(), String> {
+        for (service, begun) in &self.begun {
+            let (its_project, name) = service;
+            let runs = picture.copies(service).any(|start| start.at < from);
+            let began_after_point = (taken_ms + POINT_SLACK_MS..from).contains(begun);
+            if its_project == project && runs && began_after_point {
+                return Err(format!("{project} is protected, but no point has {name}"));
             }
-            let fails = |((name, host), since): &(&(String, HostId), &u64)| {
-                let is_wanted = name == project && handling.wanted.iter().any(|it| it == "web");
-                is_wanted && **since < from && picture.held(*host, (from, picture.now), is_sound)
-            };
-            if let Some(((_, host), _)) = self.unserved.iter().find(fails) {
-                return Err(format!("there is no problem, but requests to {project} fail through h{host}"));
+        }
+        Ok(())
+    }
+
+    /// `health` must name a service that has been down, or a port that has failed, ever since
+    /// `from`.
+    fn judge_health(&self, picture: &Picture, from: u64) -> Result<(), String> {
+        for (project, handling) in &picture.projects {
+            if picture.was_busy(project, from) {
+                continue;
+            }
+            for name in &handling.wanted {
+                let has_run = picture
+                    .ran_since(from)
+                    .any(|start| start.project() == project && start.service_name() == name);
+                if !has_run {
+                    return Err(format!("there is no problem, but {project}/{name} is down"));
+                }
+            }
+
+            let wants_web = handling.wanted.iter().any(|name| name == WEB);
+            for ((unserved_project, host), since) in &self.unserved {
+                let has_failed_throughout = wants_web && unserved_project == project && *since < from;
+                if has_failed_throughout && picture.held(*host, picture.until_now(from), is_sound) {
+                    return Err(format!(
+                        "there is no problem, but requests to {project} fail through h{host}"
+                    ));
+                }
             }
         }
         Ok(())
@@ -92,13 +118,11 @@ impl Promise for Truth {
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Claimed { by, asked_ms, claim } => {
-                return self
-                    .judge(picture, *asked_ms, claim)
-                    .map(|()| true)
-                    .map_err(|what| format!("h{by} says that {what}"));
+                self.judge(picture, *asked_ms, claim).map_err(|what| format!("h{by} says that {what}"))?;
+                return Ok(true);
             }
             AppEvent::Wrote { service, parent: None, .. } => {
-                _ = self.begun.insert(service.clone(), picture.now)
+                self.begun.insert(service.clone(), picture.now);
             }
             AppEvent::Tick { unserved } => {
                 let since = |key: &(String, HostId)| self.unserved.get(key).copied().unwrap_or(picture.now);

@@ -2,7 +2,7 @@
 //! worker runs twice only while its host seems dead, and not at all if its project forbids that.
 
 use super::Promise;
-use super::picture::{Picture, Start, is_sound};
+use super::picture::{Picture, Span, Start, is_sound};
 use crate::observation::Property;
 use crate::observation::applications::{AppEvent, WORKER, has_data};
 use crate::observation::exemptions::Reason;
@@ -14,38 +14,68 @@ const SURPLUS_MS: u64 = 5_000;
 const REPLACEMENT_MS: u64 = 10_000;
 /// A node's process may be away for this long before its host counts as dead.
 const PROCESS_AWAY_MS: u64 = 30_000;
+/// A trouble or a command explains a second worker for this long.
+const LOOKBACK_MS: u64 = 2 * PROCESS_AWAY_MS;
 
 #[derive(Debug, Default)]
 pub(super) struct OneWriter;
 
-/// Whether the fleet had to take the host for dead.
+/// Whether the fleet has recently had to take the host for dead.
 fn has_seemed_dead(picture: &Picture, host: HostId) -> bool {
-    let span = picture.last(2 * PROCESS_AWAY_MS);
-    let was_reachable = picture.held(host, span, |it| it.is_reachable && it.has_engine);
-    let was_away_for_long = (span.0..=picture.now.saturating_sub(PROCESS_AWAY_MS))
-        .step_by(1_000)
-        .any(|from| picture.held(host, (from, from + PROCESS_AWAY_MS), |it| !it.has_node));
+    let recently = picture.last(LOOKBACK_MS);
+    let was_reachable =
+        picture.held(host, recently, |condition| condition.is_reachable && condition.has_engine);
+
+    // Tries each second at which a long absence of the node's process could have begun.
+    let mut beginnings = (recently.from..=picture.now.saturating_sub(PROCESS_AWAY_MS)).step_by(1_000);
+    let was_away_for_long = beginnings.any(|from| {
+        picture.held(host, Span { from, to: from + PROCESS_AWAY_MS }, |condition| !condition.has_node)
+    });
     !was_reachable || was_away_for_long
 }
 
-/// Whether the lease of a worker's project has ended beside it, and its data has gone elsewhere.
+/// Whether the worker's project has lost its lease on the worker's host, so that its database there
+/// has stopped.
 fn has_failed_over(picture: &Picture, worker: &Start) -> bool {
-    let project = &worker.service.0;
-    let is_database =
-        |it: &Start| it.host == worker.host && it.service.0 == *project && has_data(&it.service.1);
-    let has_stopped = picture.ended.iter().any(|(it, at)| is_database(it) && *at >= worker.at);
-    picture.projects[project].max_loss.is_some() && has_stopped && !picture.running.values().any(is_database)
+    let project = worker.project();
+    let is_database = |start: &Start| {
+        start.host == worker.host && start.project() == project && has_data(start.service_name())
+    };
+    let has_lease = picture.projects[project].max_loss.is_some();
+    let has_stopped = picture.ended.iter().any(|ended| is_database(&ended.start) && ended.at >= worker.at);
+    has_lease && has_stopped && !picture.running.values().any(is_database)
 }
 
 /// Whether a worker that may run twice has a reason to.
 fn may_start_beside(picture: &Picture, new: &Start, old: &Start) -> bool {
-    let was_replaced = |it: &Start| it.service == new.service && it.host == new.host && it.at <= old.at;
-    let is_restart = picture.ended.iter().any(|(it, _)| was_replaced(it));
+    // The new container's host has had this worker before `old` replaced it.
+    let was_replaced =
+        |start: &Start| start.service == new.service && start.host == new.host && start.at <= old.at;
+    let is_restart = picture.ended.iter().any(|ended| was_replaced(&ended.start));
     has_seemed_dead(picture, old.host)
         || has_failed_over(picture, old)
-        || picture.was_busy(&new.service.0, picture.now.saturating_sub(2 * PROCESS_AWAY_MS))
+        || picture.was_busy(new.project(), picture.now.saturating_sub(LOOKBACK_MS))
         || picture.excuses(Reason::Departure, old)
-        || is_restart && picture.excuses(Reason::Restart, new)
+        || (is_restart && picture.excuses(Reason::Restart, new))
+}
+
+/// Whether the fleet cannot prevent that these containers run on two hosts.
+fn is_beyond_control(picture: &Picture, new: &Start, old: &Start) -> bool {
+    if old.host == new.host {
+        return false;
+    }
+    let is_worker = !has_data(new.service_name());
+    if is_worker && (picture.condition(old.host).is_lost || picture.condition(new.host).is_lost) {
+        return true;
+    }
+    // Nobody can know of a container that was started by hand on a host that is cut off.
+    old.is_foreign && !picture.held(old.host, picture.until_now(old.at), is_sound)
+}
+
+/// Whether the operator has said of one of two hosts that it is off. Uses that exemption.
+fn is_one_declared_off(picture: &Picture, new: &Start, old: &Start) -> bool {
+    old.host != new.host
+        && (picture.excuses(Reason::DeclaredOff, old) || picture.excuses(Reason::DeclaredOff, new))
 }
 
 impl Promise for OneWriter {
@@ -58,26 +88,16 @@ impl Promise for OneWriter {
         if new.is_foreign || !(has_data(service) || service == WORKER) {
             return Ok(false);
         }
-        let is_strict = has_data(service) || picture.shape(project).is_exclusive;
+
+        let must_be_alone = has_data(service) || picture.shape(project).is_exclusive;
         for old in picture.running.values().filter(|old| old.service == new.service) {
-            let is_given_up = |host| !has_data(service) && picture.condition(host).is_lost;
-            if old.host != new.host && (is_given_up(old.host) || is_given_up(new.host)) {
+            let is_allowed = is_beyond_control(picture, new, old)
+                || (!must_be_alone && may_start_beside(picture, new, old))
+                || is_one_declared_off(picture, new, old);
+            if is_allowed {
                 continue;
             }
-            // Nobody can know of a container that was started by hand on a host that is cut off.
-            if old.is_foreign
-                && old.host != new.host
-                && !picture.held(old.host, (old.at, picture.now), is_sound)
-            {
-                continue;
-            }
-            if !is_strict && may_start_beside(picture, new, old) {
-                continue;
-            }
-            if old.host != new.host && [old, new].iter().any(|it| picture.excuses(Reason::DeclaredOff, it)) {
-                continue;
-            }
-            if is_strict {
+            if must_be_alone {
                 return Err(format!("{new} has started while {old} ran"));
             }
             return Err(format!("{new} has started beside {old}, of which only the node's process was away"));
@@ -89,16 +109,22 @@ impl Promise for OneWriter {
         self.started(picture, start)
     }
 
+    /// At each tick, checks that a replaced worker does not outlive the return of its node.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         if !matches!(event, AppEvent::Tick { .. }) {
             return Ok(false);
         }
-        for old in picture.running.values().filter(|it| it.service.1 == WORKER) {
-            let span = picture.last(SURPLUS_MS);
-            let is_sure =
-                |it: &Start| picture.held(it.host, span, is_sound) && it.at + REPLACEMENT_MS < picture.now;
-            let newer = picture.copies(&old.service).find(|new| new.at > old.at && is_sure(new));
-            if let Some(new) = newer.filter(|_| is_sure(old) && !picture.was_busy(&old.service.0, span.0)) {
+
+        let recently = picture.last(SURPLUS_MS);
+        let is_established = |start: &Start| {
+            picture.held(start.host, recently, is_sound) && start.at + REPLACEMENT_MS < picture.now
+        };
+        for old in picture.running.values().filter(|start| start.service_name() == WORKER) {
+            let replacement = picture.copies(&old.service).find(|new| new.at > old.at && is_established(new));
+            if let Some(new) = replacement
+                && is_established(old)
+                && !picture.was_busy(old.project(), recently.from)
+            {
                 return Err(format!(
                     "{old} still runs beside {new}, {SURPLUS_MS} ms after its node's return"
                 ));
