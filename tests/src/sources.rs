@@ -58,7 +58,7 @@ pub struct CrateRestriction {
 /// name the crate. The simulation may name some for its fake implementations.
 pub const RESTRICTIONS: &[CrateRestriction] = &[
     CrateRestriction {
-        crates: &["openraft", "openraft_rt", "openraft_rt_tokio", "openraft_rt_sim"],
+        crates: &["openraft", "openraft_rt", "openraft_rt_tokio"],
         to: &["raft/src/consensus/"],
         packages: &["longshore-raft"],
     },
@@ -133,7 +133,6 @@ const IMPURE_STD: &[&str] = &["fs", "thread", "process", "env", "io"];
 /// The workspace's packages, lowest layer first, each with the packages that it may depend on.
 /// Names omit `longshore-`.
 pub const LAYERS: &[(&str, &[&str])] = &[
-    ("base2histogram", &[]),
     ("mutant", &[]),
     ("storage", &["mutant"]),
     ("volumes", &[]),

@@ -17,8 +17,6 @@ struct Seen {
     pre_voted: Option<Instant>,
     /// The votes of this replica's last candidacy.
     tally: Option<VoteTally>,
-    /// The vote because of which this replica refuses others a pre-vote, and since when.
-    refusing: Option<(Vote, Instant)>,
 }
 
 /// The votes that one candidacy asked for, without the candidate's own.
@@ -60,20 +58,6 @@ impl VoteTracker {
     /// How long ago this replica last granted a pre-vote.
     pub(crate) fn pre_voted_ago(&self) -> Option<Duration> {
         self.0.lock().pre_voted.map(|at| at.elapsed())
-    }
-
-    /// How long this replica has refused others a pre-vote because of `vote`. openraft counts a
-    /// vote as new each time a reply repeats it. A time limit that starts there would never end for
-    /// a replica that keeps asking in vain.
-    pub(crate) fn refusing_for(&self, vote: Vote) -> Duration {
-        let mut seen = self.0.lock();
-        match seen.refusing {
-            Some((refusing, since)) if refusing == vote => since.elapsed(),
-            _ => {
-                seen.refusing = Some((vote, Instant::now()));
-                Duration::ZERO
-            }
-        }
     }
 
     pub(crate) fn request(&self, vote: Vote) -> PendingVote<'_> {

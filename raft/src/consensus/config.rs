@@ -104,7 +104,9 @@ impl Timings {
             // The state machine is in memory, so a restarted leader must be elected again before it
             // serves.
             enable_leader_restore: Some(false),
+            // A replica that can quiesce starts its timers when it wakes.
             enable_tick: self.quiescence.is_none(),
+            enable_elect: self.quiescence.is_none(),
             // A leader that lost its quorum stays silent half of the time, so that the followers
             // that still hear it can elect another. A group that can quiesce does that itself
             // (`quiesce_leader.rs`): openraft would take quiescence for a lost quorum and keep a
@@ -119,7 +121,7 @@ impl Timings {
             replication_lag_threshold: 1000,
             api_channel_size: Some(4096),
             notification_channel_size: Some(4096),
-            api_batch_capacity: 256,
+            api_batch_capacity: Some(256),
             install_snapshot_timeout: SNAPSHOT_STEP_TIMEOUT.as_millis() as u64,
             ..Config::default()
         };

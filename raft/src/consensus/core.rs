@@ -108,7 +108,9 @@ impl Core {
         let news = Arc::new(News::new(timings.commit_news_hold));
         let laggards = Arc::<LaggingFollowers>::default();
         let (promises, introductions) = (Arc::<Promises>::default(), Arc::<Introductions>::default());
+        let role_changes = Arc::<ChangeNotifier>::default();
         let context = NetworkContext {
+            role_changes: Arc::clone(&role_changes),
             vote_tracker: vote_tracker.clone(),
             suspects,
             router: router.clone(),
@@ -151,7 +153,7 @@ impl Core {
             finding_leader: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
         });
-        Runtime::run_worker("group", core.clone().follow_metrics());
+        Runtime::run_worker("group", core.clone().follow_metrics(role_changes));
         Runtime::run_worker("proposer", Proposer::new(core.clone(), items).run());
         core.router.add(core.clone());
         core.clone().find_leader();
@@ -160,9 +162,19 @@ impl Core {
 
     /// Announces changes of openraft's metrics, which only one task follows, to any number of
     /// waiting tasks.
-    async fn follow_metrics(self: Arc<Self>) {
-        let (mut metrics, mut won) = (self.server_metrics.clone(), None);
+    async fn follow_metrics(self: Arc<Self>, role_changes: Arc<ChangeNotifier>) {
+        let mut metrics = self.server_metrics.clone();
+        let mut announced = None;
+        let mut won = None;
         while metrics.changed().await.is_ok() {
+            // On a follower, `last_leader_contact` changes with each message. Nobody waits for that.
+            let current = self.with_metrics(|m| RaftServerMetrics { last_leader_contact: None, ..m.clone() });
+            if announced.as_ref() == Some(&current) {
+                continue;
+            }
+            announced = Some(current);
+            role_changes.bump();
+
             if let Some(term) = self.leading_term().filter(|term| won != Some(*term)) {
                 won = Some(term);
                 self.router.measures.elections.add(1);
@@ -181,6 +193,7 @@ impl Core {
             }
         }
         self.stopped.store(true, Ordering::Release);
+        role_changes.bump();
         self.server_changes.bump();
         self.changes.bump();
     }
@@ -309,7 +322,7 @@ impl Core {
             snapshot: index(&m.snapshot),
             purged: index(&m.purged),
             voters: voters(membership),
-            learners: membership.learner_ids().filter_map(member).collect(),
+            learners: membership.non_write_voter_ids().filter_map(member).collect(),
             joint: membership.get_joint_config().len() > 1,
             matched: m
                 .replication

@@ -171,7 +171,7 @@ impl Core {
                 Task::Elect(other) => {
                     failed = other;
                     // Before the pause, since a faster candidate needs this replica's vote.
-                    self.give_up_lease(failed.leader).await;
+                    self.give_up_lease(failed.leader.replica).await;
                     if let Some(time) = wait.take() {
                         self.wait_while_needed(failed, time).await;
                         continue;
@@ -249,9 +249,8 @@ impl Core {
 
     /// The vote that this replica has promised to another living candidate, while that candidate
     /// still has time. Until then this replica grants nobody else a pre-vote, since that would
-    /// depose the candidate as soon as it is elected. A candidate that was removed from the fleet
-    /// is not suspected, so the time counts from the first refusal, not from the last update of the
-    /// vote.
+    /// depose the candidate as soon as it is elected. The time is limited, because a candidate
+    /// that was removed from the fleet is never suspected.
     pub(crate) async fn promised_vote(&self, other_than: ReplicaId) -> Result<Option<Vote>, Fatal<Types>> {
         let vote = self.raft.with_raft_state(|raft| (*raft.vote_ref(), raft.vote_last_modified()));
         let (vote, since) = vote.await?;
@@ -262,9 +261,8 @@ impl Core {
         let ago = since.map(|since| since.0.elapsed());
         let node = self.with_metrics(|m| m.membership_config.get_node(&candidate).copied());
         let lives = node.is_some_and(|node| node == self.node || !self.router.is_suspect(node));
-        let refusing = self.vote_tracker.refusing_for(vote);
-        let promised = (lives && refusing < PROMISE_TIME && ago.is_some_and(|ago| ago < PROMISE_TIME))
-            || self.is_undecided_candidacy(vote);
+        let promised =
+            (lives && ago.is_some_and(|ago| ago < PROMISE_TIME)) || self.is_undecided_candidacy(vote);
         Ok(promised.then_some(vote))
     }
 
@@ -322,13 +320,24 @@ impl Core {
     }
 
     /// Gives up the lease that this replica grants to `leader`, if it still does.
-    async fn give_up_lease(&self, leader: Member) {
+    async fn give_up_lease(&self, leader: ReplicaId) {
         let vote = self.with_metrics(|m| m.vote);
         // Never names itself: that would start an election without pre-votes.
-        if vote.leader_id.voted_for == leader.replica && leader.replica != self.replica {
-            let request = TransferLeaderRequest::new(vote, leader.replica, None);
+        if vote.leader_id.voted_for == leader && leader != self.replica {
+            let request = TransferLeaderRequest::new(vote, leader, None);
             // If the core has stopped, it grants no lease.
             let _ = self.raft.handle_transfer_leader(request).await;
+        }
+    }
+
+    /// Gives up the lease that openraft grants at a restart, unless the leader was heard since.
+    ///
+    /// That lease protects reads by lease, which no group serves. After a restart of all hosts, it
+    /// would delay each election by seconds.
+    pub(crate) async fn give_up_inherited_lease(&self) {
+        let (vote, last_contact) = self.with_metrics(|m| (m.vote, m.last_leader_contact));
+        if vote.committed && last_contact.is_none() {
+            self.give_up_lease(vote.leader_id.voted_for).await;
         }
     }
 

@@ -14,7 +14,7 @@ use longshore_core::Runtime;
 use longshore_core::ids::{GroupId, NodeId, ReplicaId};
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -91,14 +91,10 @@ impl Inbox {
         if !rpc.entries.is_empty() {
             return refuse(replier, Refusal::Invalid("a heartbeat must not carry entries".into()));
         }
-        let (raft, position) = (self.raft.clone(), rpc.prev_log_id);
+        let raft = self.raft.clone();
         self.spawn_reply(replier, async move {
             match Box::pin(raft.append_entries(rpc)).await {
-                // Without a previous entry there is nothing to conflict with.
-                Ok(AppendEntriesResponse::Conflict) if position.is_none() => {
-                    Reply::Refused(Refusal::Invalid("a conflict without a previous entry".into()))
-                }
-                Ok(response) => Reply::appended(response.into_stream_result(position, position)),
+                Ok(result) => Reply::appended(result),
                 Err(_) => Reply::Refused(Refusal::Stopped),
             }
         });
@@ -288,7 +284,8 @@ impl RoutedReplica for Core {
                     if pre && core.leader_is_healthy().await {
                         return core.decline_vote();
                     }
-                    let rpc = wire::vote_request(vote, last, leadership_transfer);
+                    core.give_up_inherited_lease().await;
+                    let rpc = wire::vote_request(vote, last, leadership_transfer, core.promises.last_vote());
                     if pre && !leadership_transfer {
                         match core.promised_vote(rpc.vote.leader_id.voted_for).await {
                             Ok(None) => {}

@@ -103,6 +103,10 @@ impl Core {
             return Err(GroupError::NoQuorum { group, detail });
         }
         let unknown = |detail: String| GroupError::OutcomeUnknown { detail };
+        let change = async {
+            self.until_own_entry_is_applied().await;
+            change.await
+        };
         match Runtime::timeout(self.timings.propose_deadline, change).await {
             Err(_) => Err(unknown("the membership change was not committed in time".into())),
             Ok(Ok(_)) => Ok(()),
@@ -116,6 +120,19 @@ impl Core {
                 Err(unknown(e.to_string()))
             }
             Ok(Err(RaftError::APIError(e))) => Err(GroupError::Membership(e.to_string())),
+        }
+    }
+
+    /// openraft refuses a change of members until the leader has committed an entry of its own term.
+    /// Resolves at once on other replicas.
+    async fn until_own_entry_is_applied(&self) {
+        loop {
+            let seen = self.changes.version();
+            let Some(term) = self.leading_term() else { return };
+            if self.state.applied.read().last.is_some_and(|last| last.leader_id.term >= term) {
+                return;
+            }
+            self.changes.after(seen).await;
         }
     }
 

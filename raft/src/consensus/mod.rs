@@ -60,4 +60,5 @@ mod succession;
 mod transfer;
 mod types;
 mod wake;
+mod watch;
 mod wire;

@@ -24,12 +24,14 @@ use openraft::network::{
     RPCTypes, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::acknowledged::Acknowledged;
 use super::ballots::VoteTracker;
+use super::changes::ChangeNotifier;
+use super::config::APPEND_TIMEOUT;
 use super::estimate::TimeReport;
 use super::introductions::Introductions;
 use super::laggards::LaggingFollowers;
@@ -68,6 +70,8 @@ pub(crate) struct NetworkContext {
     pub(crate) router: Arc<Router>,
     pub(crate) news: Arc<News>,
     pub(crate) laggards: Arc<LaggingFollowers>,
+    /// Bumped when the vote or the members change, and when the replica stops.
+    pub(crate) role_changes: Arc<ChangeNotifier>,
     pub(crate) introductions: Arc<Introductions>,
     pub(crate) promises: Arc<Promises>,
     pub(crate) state: State,
@@ -197,7 +201,7 @@ impl Client {
         let turn = self
             .waits_for_its_turn()
             .then(|| Box::pin(async move { introductions.until_turn(node).await }) as _);
-        Gate::new(turn, router, node, laggards)
+        Gate::new(turn, router, node, laggards, Arc::clone(&self.context.role_changes))
     }
 
     fn unexpected(&self, action: RPCTypes) -> RpcError {
@@ -224,8 +228,8 @@ impl NetVote<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let reply = self.request(GroupBody::vote(true, &rpc), RPCTypes::Vote, &option).await?;
-        reply.into_vote_response().map_err(|_| self.unexpected(RPCTypes::Vote))
+        let reply = self.request(GroupBody::vote(true, &rpc), RPCTypes::PreVote, &option).await?;
+        reply.into_vote_response().map_err(|_| self.unexpected(RPCTypes::PreVote))
     }
 }
 
@@ -295,10 +299,10 @@ impl NetAppend<Types> for Client {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
+    ) -> Result<AppendResult<Types>, RpcError> {
         let requests = futures_util::stream::iter([rpc]);
         let result = self.stream_append(requests, option).await?.next().await;
-        result.unwrap_or_else(|| Err(self.unexpected(RPCTypes::AppendEntries))).map(Into::into)
+        result.unwrap_or_else(|| Err(self.unexpected(RPCTypes::AppendEntries)))
     }
 }
 
@@ -306,7 +310,7 @@ impl NetStreamAppend<Types> for Client {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
@@ -316,7 +320,11 @@ impl NetStreamAppend<Types> for Client {
             return Box::pin(async move { Ok(answers) });
         }
         let NetworkContext { news, router, state, .. } = &*self.context;
+        // openraft sends no further heartbeat to a replica while one is in flight. So a lost
+        // heartbeat must time out when the next one is due.
+        let timeout = if self.lane == Lane::Heartbeat { option.hard_ttl() } else { APPEND_TIMEOUT };
         let parts = PipelineParts {
+            timeout,
             link: self.link.clone(),
             lane: self.lane,
             session: self.sessions.fetch_add(1, Ordering::Relaxed),

@@ -11,6 +11,8 @@ use openraft_rt_tokio::TokioRuntime;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
+use super::watch::OrderedWatch;
+
 /// openraft's runtime: time, randomness and tasks come from [`Runtime`], and its channels wake
 /// their receivers in a fixed order.
 #[derive(Debug)]
@@ -57,6 +59,17 @@ impl openraft_rt::Instant for OpenraftInstant {
     fn now() -> Self {
         Self(Instant::now())
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        // `Instant` saturates, so a result out of range is nearer than `duration`.
+        let later = *self + duration;
+        (later - *self == duration).then_some(later)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        let earlier = *self - duration;
+        (*self - earlier == duration).then_some(earlier)
+    }
 }
 
 impl AsyncRuntime for OpenraftRuntime {
@@ -68,9 +81,7 @@ impl AsyncRuntime for OpenraftRuntime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = SmallRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    /// Also used in production, so that simulations run the same code. tokio's own watch channel
-    /// wakes its receivers in a random order.
-    type Watch = openraft_rt_sim::SimWatch;
+    type Watch = OrderedWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 

@@ -14,10 +14,11 @@ use longshore_core::Runtime;
 use longshore_core::ids::NodeId;
 use openraft::error::RPCError;
 use openraft::network::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use super::acknowledged::Acknowledged;
-use super::config::{APPEND_PIPELINE_BYTES_MAX, APPEND_PIPELINE_MAX, APPEND_TIMEOUT};
+use super::changes::ChangeNotifier;
+use super::config::{APPEND_PIPELINE_BYTES_MAX, APPEND_PIPELINE_MAX};
 use super::laggards::LaggingFollowers;
 use super::link::{LinkError, ReplicaLink};
 use super::news::News;
@@ -35,7 +36,7 @@ const OVERTAKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type RpcError = RPCError<Types>;
 /// One result of a pipeline.
-pub(super) type Appended = Result<StreamAppendResult<Types>, RpcError>;
+pub(super) type Appended = Result<AppendResult<Types>, RpcError>;
 
 /// Holds back requests that a suspect would not answer. Attempts would cost a quiescent group
 /// timers and messages for as long as a member is dead.
@@ -48,7 +49,8 @@ pub(super) struct Gate {
     laggards: Arc<LaggingFollowers>,
     /// [`LaggingFollowers::version`] when sending began.
     purges_seen: u64,
-    /// True when the suspect is trusted again, false if entries are to be purged first.
+    role_changes: Arc<ChangeNotifier>,
+    /// True when the suspect is trusted again, false if the pipeline has to end first.
     wait: Option<transport::BoxFuture<bool>>,
 }
 
@@ -58,8 +60,9 @@ impl Gate {
         router: Option<Arc<Router>>,
         node: NodeId,
         laggards: Arc<LaggingFollowers>,
+        role_changes: Arc<ChangeNotifier>,
     ) -> Self {
-        Self { turn, router, node, purges_seen: laggards.version(), laggards, wait: None }
+        Self { turn, router, node, purges_seen: laggards.version(), laggards, role_changes, wait: None }
     }
 
     /// Whether to send. False: do not wait for the suspect any longer.
@@ -73,11 +76,16 @@ impl Gate {
             let (router, node) = (router.clone(), self.node);
             let laggards = self.laggards.clone();
             let seen = laggards.version();
+            let role_changes = Arc::clone(&self.role_changes);
+            let role_seen = role_changes.version();
             self.wait = Some(Box::pin(async move {
                 tokio::select! {
                     biased;
                     () = router.until_trusted(node) => true,
                     () = laggards.next_purge(seen) => false,
+                    // openraft polls a pipeline to its end even if it no longer needs it. A wait for
+                    // a dead node would then keep the replica's state in memory for good.
+                    _ = role_changes.after(role_seen) => false,
                 }
             }));
         }
@@ -93,6 +101,8 @@ impl Gate {
 pub(super) struct PipelineParts {
     pub(super) link: ReplicaLink,
     pub(super) lane: Lane,
+    /// Time limit for each request.
+    pub(super) timeout: Duration,
     pub(super) session: u64,
     pub(super) gate: Gate,
     pub(super) pauses: SparePauses,
@@ -225,7 +235,7 @@ where
         self.until_returned.take_if(|_| self.in_flight.is_empty());
         let result = reply
             .and_then(|r| r.into_append_result().map_err(|_| LinkError::Unexpected))
-            .map_err(|e| self.parts.link.rpc_error(e, RPCTypes::AppendEntries, APPEND_TIMEOUT));
+            .map_err(|e| self.parts.link.rpc_error(e, RPCTypes::AppendEntries, self.parts.timeout));
         let expected = oldest.ends.last().copied().flatten();
         let result = self.compare_with_earlier(result);
         // Anything but full success voids the requests that were sent after this one.
@@ -249,12 +259,14 @@ where
         let Some(leader) = &self.leader else { return result };
         match &result {
             Ok(Ok(Some(last))) => self.parts.acknowledged.record(leader, last),
-            Ok(Err(StreamAppendError::Conflict(missing))) if self.parts.acknowledged.had(leader, missing) => {
+            Ok(Err(AppendError::Conflict { log_id: missing, .. }))
+                if self.parts.acknowledged.had(leader, missing) =>
+            {
                 self.parts.router.report_rollback(self.parts.link.node);
                 return Err(self.parts.link.rpc_error(
                     LinkError::RolledBack,
                     RPCTypes::AppendEntries,
-                    APPEND_TIMEOUT,
+                    self.parts.timeout,
                 ));
             }
             _ => {}
@@ -311,7 +323,7 @@ where
         self.parts.pauses.on_announced(rpc.leader_commit.map_or(0, |commit| commit.index));
         let end = rpc.entries.last().map(|e| e.log_id).or(rpc.prev_log_id);
         let body = GroupBody::Append(Append::new(self.parts.session, rpc));
-        let reply = self.parts.link.ask(self.parts.lane, body, APPEND_TIMEOUT);
+        let reply = self.parts.link.ask(self.parts.lane, body, self.parts.timeout);
         let bytes = rpc.entries.iter().map(weight).sum();
         self.in_flight_bytes += bytes;
         self.sent = end;

@@ -186,8 +186,8 @@ impl Proposer {
 }
 
 impl Core {
-    /// In openraft 0.10.0-alpha.37, `ForwardToLeader` means that nothing was appended (all four
-    /// places in raft_core.rs). An entry that was appended and lost is `LogEntryDiscarded`.
+    /// In openraft, `ForwardToLeader` means that nothing was appended. An entry that was appended
+    /// and lost is `LogEntryDiscarded`.
     /// Exactly-once does not depend on this, since a retry carries the same command id.
     fn write_outcome(&self, result: ClientWriteResult<Types>) -> Outcome {
         match result {

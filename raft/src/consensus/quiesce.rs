@@ -211,8 +211,15 @@ impl Core {
     pub(crate) fn set_ticks(&self, epoch: u64, on: bool) {
         let state = self.quiescence.state.lock();
         if state.epoch == epoch && matches!(state.mode, Mode::Awake) {
-            self.raft.runtime_config().tick(on);
+            self.switch_timers(on);
         }
+    }
+
+    /// "Ticks" are openraft's two timers: one for a leader's heartbeats, and one for elections.
+    fn switch_timers(&self, on: bool) {
+        let switches = self.raft.runtime_config();
+        switches.tick(on);
+        switches.elect(on);
     }
 
     /// Time for a waking leader to send its heartbeats. With ticks, a follower that has not heard
@@ -288,7 +295,7 @@ impl Core {
             && applied();
         if agrees {
             let mut state = self.quiescence.state.lock();
-            self.raft.runtime_config().tick(false);
+            self.switch_timers(false);
             state.mode = Mode::Resting(QuiescedState { vote, at, since: Instant::now(), absent: Vec::new() });
             drop(state);
             // Ends the awake period.

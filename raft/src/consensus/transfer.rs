@@ -89,18 +89,22 @@ impl Core {
         Ok(())
     }
 
-    /// Waits until another replica leads, and returns whether one does. Until then, a leader that
-    /// transfers its leadership takes no writes and sends no heartbeats. That could last for ever:
-    /// the successor may have lost its vote meanwhile or be gone, and no other voter may be able to
-    /// win. So this replica then campaigns again.
-    pub(crate) async fn wait_for_successor(&self, term: u64) -> bool {
+    /// Waits for the end of a transfer, and returns whether another replica has taken over.
+    ///
+    /// Meanwhile the leader takes no writes and sends no heartbeats. If the successor does not take
+    /// over within an election timeout, openraft lets the leader campaign again.
+    pub(crate) async fn wait_for_successor(self: &Arc<Self>, term: u64) -> bool {
         let wait = Duration::from_millis(self.timings.election_max_ms * 2);
-        if Runtime::timeout(wait, self.until_not_leading(term)).await.is_ok() {
-            return true;
+        if Runtime::timeout(wait, self.until_not_leading(term)).await.is_err() {
+            // A quiescent leader has no election timer.
+            self.wake("the leadership transfer failed");
         }
-        tracing::info!(group = %self.group, term, "the leadership transfer failed: campaigning again");
-        let _ = self.raft.trigger().elect(false).await;
-        false
+
+        let has_successor = self.with_metrics(|m| m.vote.leader_id.voted_for) != self.replica;
+        if !has_successor {
+            tracing::info!(group = %self.group, term, "the leadership transfer failed: campaigning again");
+        }
+        has_successor
     }
 
     /// Handles [`GroupBody::HandOver`].

@@ -14,7 +14,7 @@ use longshore_core::ids::{ClientId, NodeId, ReplicaId};
 use longshore_core::machine::LogTime;
 use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder};
 use openraft::vote::leader_id_std;
-use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
+use openraft::{ChangeMembers, EntryPayload, OptionalSend, RaftTypeConfig};
 
 use super::openraft_runtime::OpenraftRuntime;
 
@@ -28,13 +28,13 @@ pub(crate) type LeaderId = leader_id_std::LeaderId<u64, ReplicaId>;
 pub(crate) type CommittedLeaderId = leader_id_std::CommittedLeaderId<u64>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
-pub(crate) type Payload = EntryPayload<Batch, ReplicaId, NodeId>;
+pub(crate) type Payload = EntryPayload<Batch, Membership>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<ReplicaId, NodeId>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, ReplicaId, NodeId>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, ReplicaId, NodeId>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
 /// A snapshot is held as encoded bytes, since a group's state is in memory anyway.
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, ReplicaId, NodeId, Bytes>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, Membership, Bytes>;
 
 impl RaftTypeConfig for Types {
     type D = Batch;
@@ -44,6 +44,8 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<ReplicaId, NodeId>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = OpenraftRuntime;

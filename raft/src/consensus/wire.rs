@@ -14,8 +14,7 @@ use longshore_core::ids::{GroupId, NodeId, ReplicaId};
 use longshore_core::machine::{LogTime, Member};
 use longshore_core::rumours::Rumour;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
 use super::codec::{CodecError, decode_versioned, encode_versioned};
@@ -430,20 +429,21 @@ impl Append {
 }
 
 impl Reply {
-    pub(crate) fn appended(result: StreamAppendResult<Types>) -> Self {
+    pub(crate) fn appended(result: AppendResult<Types>) -> Self {
         match result {
             Ok(last) => Reply::Appended(last.as_ref().map(Into::into)),
-            Err(StreamAppendError::Conflict(id)) => Reply::Conflict((&id).into()),
-            Err(StreamAppendError::HigherVote(vote)) => Reply::HigherVote((&vote).into()),
+            // Released nodes would not decode the hint. Without it, the leader searches the log.
+            Err(AppendError::Conflict { log_id, hint: _ }) => Reply::Conflict((&log_id).into()),
+            Err(AppendError::HigherVote(vote)) => Reply::HigherVote((&vote).into()),
         }
     }
 
     /// The append result in this reply. If there is none, returns the reply itself.
-    pub(crate) fn into_append_result(self) -> Result<StreamAppendResult<Types>, Reply> {
+    pub(crate) fn into_append_result(self) -> Result<AppendResult<Types>, Reply> {
         match self {
             Reply::Appended(last) => Ok(Ok(last.map(Into::into))),
-            Reply::Conflict(id) => Ok(Err(StreamAppendError::Conflict(id.into()))),
-            Reply::HigherVote(vote) => Ok(Err(StreamAppendError::HigherVote(vote.into()))),
+            Reply::Conflict(id) => Ok(Err(AppendError::Conflict { log_id: id.into(), hint: None })),
+            Reply::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
             other => Err(other),
         }
     }
@@ -480,7 +480,7 @@ impl GroupBody {
             pre,
             vote: (&rpc.vote).into(),
             last: rpc.last_log_id.as_ref().map(Into::into),
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc.leadership_transfer_from.is_some(),
         }
     }
 
@@ -494,12 +494,21 @@ impl GroupBody {
     }
 }
 
+/// Converts a vote request for a replica whose own vote is `own_vote`.
+///
+/// A transfer overrides only the lease of the leader that asked for it, and the message does not
+/// name that leader. But a successor campaigns in the very next term, and a term has one leader.
 pub(crate) fn vote_request(
     vote: WVote,
     last: Option<WLogId>,
     leadership_transfer: bool,
+    own_vote: Option<Vote>,
 ) -> VoteRequest<Types> {
-    VoteRequest { vote: vote.into(), last_log_id: last.map(Into::into), leadership_transfer }
+    let led_the_term_before =
+        |own: &Vote| own.committed && vote.term.checked_sub(1) == Some(own.leader_id.term);
+    let leadership_transfer_from =
+        if leadership_transfer { own_vote.filter(led_the_term_before) } else { None };
+    VoteRequest { vote: vote.into(), last_log_id: last.map(Into::into), leadership_transfer_from }
 }
 
 pub(crate) fn transfer_request(

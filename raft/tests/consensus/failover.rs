@@ -271,3 +271,44 @@ async fn failover_works_on_threads_in_real_time() {
     assert!(gap < 5000, "the failover took {gap} ms, which is long even on a busy machine");
     assert_eq!(fleet.agreed_lines().await.len(), 201);
 }
+
+/// openraft waits for a heartbeat's reply before it sends the next one.
+#[test]
+fn lost_heartbeats_do_not_cost_the_leader_its_lease() {
+    virtual_time(async {
+        let fleet = Fleet::of(3, 1, Timings::control()).await;
+        let leader = fleet.leader().unwrap();
+        let followers: Vec<NodeId> = (1..=3).filter(|&node| node != leader).map(NodeId).collect();
+        let term = fleet.group(leader).status().term;
+
+        // Longer than the interval of heartbeats, and too short for a suspicion.
+        fleet.net.partition(&[NodeId(leader)], &followers);
+        sleep_ms(250).await;
+        fleet.net.heal();
+        sleep_ms(1_500).await;
+
+        let status = fleet.group(leader).status();
+        assert_eq!(status.term, term);
+        assert!(status.quorum_ack_ms.is_some_and(|ms| ms <= 250), "{status:?}");
+    });
+}
+
+/// A restarted follower would honour its old leader's lease for another 2 s.
+#[test]
+fn restarted_control_group_needs_only_one_election_timeout() {
+    for seed in 0..5 {
+        virtual_time(async {
+            let mut fleet = Fleet::of(3, seed, Timings::control()).await;
+            for node in 1..=3 {
+                fleet.kill(node).await;
+            }
+            for node in 1..=3 {
+                fleet.start(node).await;
+            }
+
+            let start = now();
+            fleet.group(2).propose("after".into()).await.unwrap();
+            assert!(ms_since(start) <= 2_200, "{} ms", ms_since(start));
+        });
+    }
+}

@@ -342,3 +342,21 @@ fn group_quiesces_with_equal_states_despite_losses_and_restarts() {
         });
     }
 }
+
+/// The leader's entries for a dead node wait without a time limit, and hold the replica's parts.
+#[test]
+fn stopped_leader_is_freed_although_a_follower_is_dead() {
+    virtual_time(async {
+        let mut fleet = quiescent_fleet(1).await;
+        let leader = fleet.leader().unwrap();
+        fleet.kill(leader % 3 + 1).await;
+        sleep_ms(1_000).await;
+        fleet.group(leader).propose("for the dead node".into()).await.unwrap();
+        // The request in flight times out, and the next one waits for the node's return.
+        sleep_ms(15_000).await;
+
+        let transport = std::sync::Arc::downgrade(&fleet.nodes[&leader].transport);
+        fleet.kill(leader).await;
+        eventually("nothing holds the stopped node's transport", || transport.upgrade().is_none()).await;
+    });
+}

@@ -2,6 +2,7 @@
 
 use longshore_core::machine::GroupError;
 use longshore_core::{NodeId, ReplicaId};
+use longshore_raft::consensus::config::Timings;
 
 use crate::common::*;
 use crate::quiescence::timings;
@@ -113,4 +114,29 @@ fn new_leader_does_not_continue_with_the_log_time_of_old_entries() {
         let after = fleet.group(follower).log_time();
         assert!(after >= before, "the new leader is at {after:?}, the old one was at {before:?}");
     });
+}
+
+/// The leader takes no writes during a transfer. Here no other replica could end that: the only
+/// other living voter lacks an entry, and so cannot win.
+#[test]
+fn leader_campaigns_again_if_its_successor_dies() {
+    for timings in [Timings::control(), timings()] {
+        virtual_time(async {
+            let mut fleet = Fleet::of(3, 1, timings).await;
+            let leader = fleet.leader().unwrap();
+            let successor = leader % 3 + 1;
+            let lagging = successor % 3 + 1;
+            fleet.kill(lagging).await;
+            fleet.group(leader).propose("before".into()).await.unwrap();
+
+            let successor_replica = member(&fleet, successor).replica;
+            fleet.kill(successor).await;
+            let failed = fleet.group(leader).transfer_leader(successor_replica).await.unwrap_err();
+            assert!(matches!(failed, GroupError::NoQuorum { .. }), "{failed}");
+
+            fleet.start(lagging).await;
+            fleet.group(leader).propose("after".into()).await.unwrap();
+            assert_eq!(fleet.agreed_lines().await, ["before", "after"]);
+        });
+    }
 }

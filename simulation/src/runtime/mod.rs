@@ -5,7 +5,7 @@
 //! Nodes see only the clock of their host.
 //!
 //! tokio's watch channel and unbiased `select!` use tokio's own random numbers, which cannot be
-//! seeded. So nothing uses them: openraft gets `SimWatch`, in production too. The random numbers of
+//! seeded. So nothing uses them: openraft gets `OrderedWatch`, in production too. The random numbers of
 //! tokio's scheduler cannot be seeded either, so each process executes only one run.
 
 mod clock;

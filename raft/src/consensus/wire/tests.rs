@@ -157,3 +157,17 @@ fn voters_that_are_not_members_are_refused() {
     let empty = WMembership { configs: vec![Vec::new()], members: Vec::new() };
     assert!(Membership::try_from(empty).is_err());
 }
+
+#[test]
+fn transfer_overrides_only_the_lease_of_the_term_before() {
+    let candidate = WVote { term: 5, candidate: ReplicaId(2), committed: false };
+    let overridden =
+        |is_transfer, own| vote_request(candidate, None, is_transfer, Some(own)).leadership_transfer_from;
+    let leader_of = |term| Vote::new_committed(term, ReplicaId(1));
+
+    assert_eq!(overridden(true, leader_of(4)), Some(leader_of(4)));
+    assert_eq!(overridden(false, leader_of(4)), None);
+    assert_eq!(overridden(true, leader_of(3)), None);
+    assert_eq!(overridden(true, leader_of(5)), None);
+    assert_eq!(overridden(true, Vote::new(4, ReplicaId(1))), None);
+}

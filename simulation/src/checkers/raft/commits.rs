@@ -9,8 +9,9 @@
 //!   are no majority, then no quorum held the index when it was reported.
 //!
 //! Joint memberships prove nothing here, since a majority of all their voters may not be a quorum.
-//! Other memberships do, even before they are committed: the joint membership before them was
-//! committed, which took a majority of the new voters.
+//! Other memberships do, even before they are committed. Either a joint membership before them was
+//! committed, which took a majority of the new voters, or each of their majorities shares a replica
+//! with each majority of the old voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
