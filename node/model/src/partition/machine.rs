@@ -330,7 +330,7 @@ impl PartitionState {
                 OperationReply::Relocated(self.operations.give_up(&parts, now, unix_ms))
             }
             OperationCommand::Scale { run, change, unix_ms } => {
-                let of_service = self.projects.scale(&self.operations, run, &change, (now, unix_ms));
+                let of_service = self.projects.scale(&self.operations, run, &change, now, unix_ms);
                 OperationReply::Scaled(
                     of_service.unwrap_or_else(|| self.operations.scale(run, &change, id, (now, unix_ms))),
                 )

@@ -97,7 +97,7 @@ impl PartitionState {
 
     /// A project with its runs. `now`: the group's log time.
     pub fn project(&self, now: LogTime, read: &ProjectRead) -> Option<ProjectInfo> {
-        self.projects.answer(now, (&self.operations, &self.sessions), read)
+        self.projects.answer(now, &self.operations, &self.sessions, read)
     }
 
     /// Orders the states of this group, also across a restart that has lost entries.

@@ -25,7 +25,7 @@ impl PartitionState {
         let id = OperationId { index: at.index, position: at.position, partition };
         let occasion = Occasion { id, now: at.time, unix_ms: command.unix_ms, by: NodeId(0) };
 
-        self.projects.note_completed(&name, &self.operations, (at.level, at.time));
+        self.projects.note_completed(&name, &self.operations, at.level, at.time);
         let before = self.before_switch(&command)?;
         let switches = self.sessions.get(&name).map_or(0, |session| session.switches);
         let places = self.projects.get(&name).map(Project::volume_places).unwrap_or_default();
@@ -100,12 +100,7 @@ impl PartitionState {
             _ if task == Task::Move || task.is_failover() => Switched::Moved,
             _ => Switched::Restored,
         };
-        project.follow_switch(
-            switched,
-            (&mut self.operations, session),
-            (occasion.id, occasion.now, occasion.unix_ms),
-            level,
-        );
+        project.follow_switch(switched, &mut self.operations, session, occasion, level);
         if level >= FormatLevel::V0_26 && session.home.is_some() {
             project.follow_paths(session.home);
             project.unpin_disposable_paths();

@@ -1,30 +1,33 @@
-//! Deploys that the fleet begins by itself: of new commits, and of newer images. Since release 0.18.0.
+//! Deploys that the fleet begins by itself: of new commits, and of newer images. Since release
+//! 0.18.0.
 //!
-//! The leader of the group does the work. Each result names the state that it began from, so that
-//! of a deposed leader is refused.
+//! The leader of the group does the work. Each result names the state that it began from, so the
+//! log refuses the result of a deposed leader.
 
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
+use super::checks::fits_in;
 use super::command::{ProjectError, invalid};
 use super::history::{Cause, Provenance};
 use super::record::Project;
 use super::schedule::Schedule;
+use super::service::Service;
 use crate::access::Actor;
 use crate::added::Added;
-use crate::codec;
 use crate::operations::Kept;
 
+/// Most encoded bytes of an [`AutomationChange`].
 const CHANGE_BYTES_MAX: usize = 64 << 10;
 
 /// A user on whose behalf the fleet acts later.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Principal {
     pub actor: Actor,
-    /// Tells it from a later user of the same name. Empty for root.
+    /// Tells the user from a later one of the same name. Empty for root.
     pub label: String,
-    /// Its token has fewer rights than the user, so the token must still exist.
+    /// The user's token has fewer rights than the user, so the token must still exist.
     pub is_narrowed: bool,
 }
 
@@ -62,7 +65,7 @@ pub struct SourceState {
     pub commit: Option<String>,
     /// Why that commit cannot be deployed.
     pub refusal: Option<String>,
-    /// Why the last look has failed. The next one may succeed.
+    /// Why the last look at the repository has failed. The next one may succeed.
     pub failure: Option<String>,
 }
 
@@ -72,14 +75,14 @@ pub struct GitSource {
     pub repository: Repository,
     pub by: Principal,
     pub state: SourceState,
-    /// A user waits for the next look.
+    /// A user waits for the next look at the repository.
     pub is_asked: bool,
 }
 
-/// What the fleet knows of the tag of a service with a schedule.
+/// What the fleet knows of the image tag of a service with scheduled updates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct TagWatch {
-    /// The last due time, since 1970.
+    /// The last due time of the schedule, in ms since 1970.
     pub checked_ms: u64,
     /// Why the last lookup has failed. Since release 0.28.0.
     pub failure: Added<Option<String>, 2>,
@@ -92,52 +95,55 @@ pub struct TagWatch {
 /// An update that waits for its recovery point.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct UpdateOrder {
-    /// It lapses with any other deploy.
+    /// The project's revision when the update was ordered. The order lapses with any other deploy.
     pub revision: u64,
-    /// By service.
+    /// For each service: the digest of its new image.
     pub digests: BTreeMap<String, String>,
     pub by: Principal,
     pub skips_point: bool,
 }
 
-/// A part of a project's record.
+/// The state of a project's automatic deploys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Automation {
     /// Counts the changes that make a look at the repository outdated.
     pub stamp: u64,
-    /// The deploy by hand after which automatic ones wait.
+    /// The revision of a deploy by hand. Automatic deploys wait for `resume` after it.
     pub paused_by: Option<u64>,
     pub git: Option<GitSource>,
     /// Who has last deployed a file. Scheduled updates have that user's rights.
     pub deployer: Option<Principal>,
+    /// By service.
     pub tags: BTreeMap<String, TagWatch>,
-    /// Counts the orders.
+    /// Counts the orders, so it is the number of `order`.
     pub orders: u64,
     pub order: Option<UpdateOrder>,
     /// Why the last look at the tags, or the last order, has changed nothing.
     pub update_failure: Option<String>,
 }
 
-/// The first five come from users, the others from the leader.
+/// A change of [`Automation`]. The first five come from users, the others from the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum AutomationChange {
     Follow(Repository, Principal),
     Unfollow,
-    /// Also tries the last commit again.
+    /// Asks for a look at the repository, which also tries the last commit again.
     Sync,
     Resume,
     Order(UpdateOrder),
-    /// `is_final`: otherwise a deploy follows.
+    /// The result of a look at the repository. Unless it `is_final`, a deploy follows.
     Looked {
         stamp: u64,
         state: SourceState,
         is_final: bool,
     },
+    /// The result of a scheduled look at the tags of images.
     Checked {
         tags: BTreeMap<String, TagWatch>,
         order: Option<UpdateOrder>,
         failure: Option<String>,
     },
+    /// The order with this number cannot be carried out.
     GiveUp {
         order: u64,
         why: String,
@@ -146,81 +152,151 @@ pub enum AutomationChange {
 
 /// The same text for all spellings of a Git remote: host and path, without user, password and port.
 pub fn remote_name(url: &str) -> String {
+    // Without a scheme it is `git@host:path`, or a local path.
     let (authority, path) = match url.split_once("://") {
         Some((_, rest)) => rest.split_once('/').unwrap_or((rest, "")),
         None => url.split_once(':').unwrap_or(("", url)),
     };
-    let host = authority.rsplit('@').next().unwrap_or_default();
-    let host = host.rsplit_once(':').filter(|_| !host.ends_with(']')).map_or(host, |(host, _)| host);
+
+    let host_and_port = authority.rsplit('@').next().unwrap_or_default();
+    let is_bare_ipv6 = host_and_port.ends_with(']');
+    let host = match host_and_port.rsplit_once(':') {
+        Some((host, _port)) if !is_bare_ipv6 => host,
+        _ => host_and_port,
+    };
+
     let path = path.split(['?', '#']).next().unwrap_or_default().trim_matches('/');
     format!("{}/{}", host.to_lowercase(), path.strip_suffix(".git").unwrap_or(path))
 }
 
 impl Repository {
-    /// See [`Daily::repository`](super::Daily::repository).
+    /// `REMOTE#FOLDER` of the first compose file, as in
+    /// [`Daily::repository`](super::Daily::repository).
     pub fn place(&self) -> String {
         let file = self.files.first().map_or("", |file| file.trim_start_matches("./"));
-        format!("{}#{}", remote_name(&self.url), file.rsplit_once('/').unwrap_or_default().0)
+        let (folder, _) = file.rsplit_once('/').unwrap_or_default();
+        format!("{}#{folder}", remote_name(&self.url))
     }
 }
 
 impl Automation {
     pub(super) fn change(&mut self, change: AutomationChange) -> Result<(), ProjectError> {
-        if !codec::encode(&change).is_ok_and(|bytes| bytes.len() <= CHANGE_BYTES_MAX) {
+        if !fits_in(&change, CHANGE_BYTES_MAX) {
             return Err(invalid("the settings of automatic deploys can have 64 KiB at most"));
         }
+
         match change {
-            AutomationChange::Follow(repository, by) => {
-                let same = self.git.take().filter(|old| old.repository.url == repository.url);
-                self.git = Some(GitSource {
-                    repository,
-                    by,
-                    state: same.map(|it| it.state).unwrap_or_default(),
-                    is_asked: true,
-                });
-                self.paused_by = None;
-                self.ask(true);
+            AutomationChange::Follow(repository, by) => self.follow(repository, by),
+            AutomationChange::Unfollow => {
+                self.git = None;
+                self.stamp += 1;
             }
-            AutomationChange::Unfollow => (self.git, self.stamp) = (None, self.stamp + 1),
-            AutomationChange::Sync => self.ask(true),
+            AutomationChange::Sync => {
+                self.forget_commit();
+                self.ask_for_a_look();
+            }
             AutomationChange::Resume => {
                 self.paused_by = None;
-                self.ask(false);
+                self.ask_for_a_look();
             }
-            AutomationChange::Order(order) => self.place(order),
+            AutomationChange::Order(order) => self.place_order(order),
             AutomationChange::Looked { stamp, state, is_final } => {
-                let git = self.git.as_mut().filter(|_| stamp == self.stamp).ok_or(ProjectError::Outdated)?;
-                (git.state, git.is_asked, self.stamp) = (state, git.is_asked && !is_final, stamp + 1);
-            }
-            AutomationChange::Checked { tags, order, failure } => {
-                let is_later = |(name, new): (&String, &TagWatch)| {
-                    self.tags.get(name).is_some_and(|old| old.checked_ms < new.checked_ms)
-                };
-                if !tags.iter().all(is_later) || self.paused_by.is_some() || self.order.is_some() {
+                if stamp != self.stamp {
                     return Err(ProjectError::Outdated);
                 }
-                self.tags.extend(tags);
-                order.into_iter().for_each(|order| self.place(order));
-                self.update_failure = failure;
+                let git = self.git.as_mut().ok_or(ProjectError::Outdated)?;
+                git.state = state;
+                if is_final {
+                    git.is_asked = false;
+                }
+                self.stamp += 1;
             }
+            AutomationChange::Checked { tags, order, failure } => self.note_check(tags, order, failure)?,
             AutomationChange::GiveUp { order, why } => {
-                self.order.take_if(|_| order == self.orders).ok_or(ProjectError::Outdated)?;
+                if order != self.orders || self.order.is_none() {
+                    return Err(ProjectError::Outdated);
+                }
+                self.order = None;
                 self.update_failure = Some(why);
             }
         }
         Ok(())
     }
 
-    fn ask(&mut self, repeats: bool) {
+    fn follow(&mut self, repository: Repository, by: Principal) {
+        // The ssh server's keys stay trusted for as long as the URL is the same.
+        let state = match self.git.take() {
+            Some(old) if old.repository.url == repository.url => old.state,
+            _ => SourceState::default(),
+        };
+        self.git = Some(GitSource { repository, by, state, is_asked: true });
+        self.paused_by = None;
+        self.forget_commit();
+        self.ask_for_a_look();
+    }
+
+    /// Takes the result of a scheduled look at the tags of images.
+    fn note_check(
+        &mut self,
+        tags: BTreeMap<String, TagWatch>,
+        order: Option<UpdateOrder>,
+        failure: Option<String>,
+    ) -> Result<(), ProjectError> {
+        // No due time is taken twice, even if two leaders propose it.
+        let are_all_later = tags
+            .iter()
+            .all(|(service, new)| self.tags.get(service).is_some_and(|old| old.checked_ms < new.checked_ms));
+        if !are_all_later || self.paused_by.is_some() || self.order.is_some() {
+            return Err(ProjectError::Outdated);
+        }
+
+        self.tags.extend(tags);
+        if let Some(order) = order {
+            self.place_order(order);
+        }
+        self.update_failure = failure;
+        Ok(())
+    }
+
+    /// Lets the leader look at the repository at once. A look that is under way no longer counts.
+    fn ask_for_a_look(&mut self) {
         self.stamp += 1;
         if let Some(git) = &mut self.git {
             git.is_asked = true;
-            git.state.commit.take_if(|_| repeats);
         }
     }
 
-    fn place(&mut self, order: UpdateOrder) {
-        (self.orders, self.order, self.update_failure) = (self.orders + 1, Some(order), None);
+    /// Lets the next look deploy the newest commit, even if that has been tried.
+    fn forget_commit(&mut self) {
+        if let Some(git) = &mut self.git {
+            git.state.commit = None;
+        }
+    }
+
+    fn place_order(&mut self, order: UpdateOrder) {
+        self.orders += 1;
+        self.order = Some(order);
+        self.update_failure = None;
+    }
+
+    /// Watches the tags of those `services` that have scheduled updates. A new watch begins now.
+    fn watch_tags_of(&mut self, services: &[Service], unix_ms: u64) {
+        let mut known = std::mem::take(&mut self.tags);
+        for service in services {
+            if service.routine.update.as_ref().is_some_and(|policy| policy.schedule.is_some()) {
+                let fresh = TagWatch { checked_ms: unix_ms, ..TagWatch::default() };
+                self.tags.insert(service.name.clone(), known.remove(&service.name).unwrap_or(fresh));
+            }
+        }
+    }
+
+    /// Remembers the digests of an update, so that one which fails is not tried again.
+    fn note_tried(&mut self, order: UpdateOrder) {
+        for (service, digest) in order.digests {
+            if let Some(tag) = self.tags.get_mut(&service) {
+                tag.tried = Some(digest);
+            }
+        }
     }
 }
 
@@ -234,15 +310,20 @@ impl Project {
         if self.phase.is_rolling() {
             return Some(format!("deploy {} is under way", self.revision));
         }
-        let mut services = self.services.iter().filter(|it| !it.is_on_demand());
-        let stopped = services.find(|it| self.is_stopped(it, runs.iter().copied()))?;
+
+        let mut services = self.services.iter().filter(|service| !service.is_on_demand());
+        let stopped = services.find(|service| self.is_stopped(service, runs.iter().copied()))?;
         Some(format!("{} is stopped; run `longshore deploy start {name}`", stopped.name))
     }
 
     /// Why automatic deploys wait for a user. A project that is wholly stopped needs none.
     pub fn automation_waits_for_a_user(&self, runs: &[&Kept]) -> Option<String> {
-        let mut lasting = self.services.iter().filter(|it| !it.is_on_demand() && !self.is_job(&it.name));
-        let is_in_use = lasting.any(|service| !self.is_stopped(service, runs.iter().copied()));
+        let keeps_running = |service: &&Service| !service.is_on_demand() && !self.is_job(&service.name);
+        let is_in_use = self
+            .services
+            .iter()
+            .filter(keeps_running)
+            .any(|service| !self.is_stopped(service, runs.iter().copied()));
         if is_in_use && !self.phase.is_rolling() { self.automation_waits(runs) } else { None }
     }
 
@@ -257,49 +338,57 @@ impl Project {
             }
             Cause::Update { order, .. } => {
                 *order == automation.orders
-                    && automation.order.as_ref().is_some_and(|it| it.revision == self.revision)
+                    && automation.order.as_ref().is_some_and(|open| open.revision == self.revision)
             }
             _ => true,
         }
     }
 
-    /// Follows the deploy that has just begun.
-    pub(super) fn note_cause(&mut self, from: &Provenance) {
+    /// Updates the automation for the deploy that has just begun.
+    pub(super) fn note_cause(&mut self, provenance: &Provenance) {
         let daily = &mut *self.daily;
         let automation = &mut daily.automation;
+        // Any deploy ends the open order: it carries it out, or overtakes it.
         let order = automation.order.take();
-        let scheduled = self
-            .services
-            .iter()
-            .filter(|it| it.routine.update.as_ref().is_some_and(|it| it.schedule.is_some()));
-        let mut known = std::mem::take(&mut automation.tags);
-        let fresh = TagWatch { checked_ms: self.unix_ms, ..TagWatch::default() };
-        automation.tags =
-            scheduled.map(|it| (it.name.clone(), known.remove(&it.name).unwrap_or(fresh.clone()))).collect();
-        match (&from.cause, &mut automation.git) {
+        automation.watch_tags_of(&self.services, self.unix_ms);
+        let has_scheduled_updates = !automation.tags.is_empty();
+
+        match (&provenance.cause, &mut automation.git) {
+            // These deploy no other file, so deployer and repository stay.
             (Cause::Restart | Cause::Secret | Cause::Restore, _) => return,
             (Cause::Update { .. }, _) => {
-                for (service, digest) in order.into_iter().flat_map(|order| order.digests) {
-                    automation.tags.entry(service).and_modify(|tag| tag.tried = Some(digest));
+                if let Some(order) = order {
+                    automation.note_tried(order);
                 }
                 return;
             }
             (Cause::Git { .. }, Some(git)) => {
                 longshore_core::mutant!("repeat-a-commit" => if git.state.commit.is_some() { return });
-                (git.state.commit, git.state.refusal, git.state.failure) = (from.commit.clone(), None, None);
+                git.state.commit.clone_from(&provenance.commit);
+                git.state.refusal = None;
+                git.state.failure = None;
                 git.is_asked = false;
             }
-            (Cause::Rollback { .. }, None) => {
-                automation.paused_by = (!automation.tags.is_empty()).then_some(self.revision)
+            // The next automatic deploy would undo a rollback.
+            (Cause::Rollback { .. }, git) => {
+                let is_automated = git.is_some() || has_scheduled_updates;
+                automation.paused_by = is_automated.then_some(self.revision);
             }
-            (Cause::Rollback { .. }, Some(_)) => automation.paused_by = Some(self.revision),
-            (_, Some(git)) => (automation.paused_by, git.state.commit) = (Some(self.revision), None),
-            (_, None) => drop(automation.paused_by.take_if(|_| automation.tags.is_empty())),
+            // The next commit would undo a deploy by hand. `resume` deploys the last commit again.
+            (_, Some(git)) => {
+                automation.paused_by = Some(self.revision);
+                git.state.commit = None;
+            }
+            // Nothing is left that could be paused.
+            (_, None) if !has_scheduled_updates => automation.paused_by = None,
+            (_, None) => {}
         }
-        (automation.stamp, automation.update_failure) = (automation.stamp + 1, None);
-        automation.deployer.clone_from(&from.by);
-        if !matches!(from.cause, Cause::Rollback { .. }) {
-            daily.repository.clone_from(&from.repository);
+
+        automation.stamp += 1;
+        automation.update_failure = None;
+        automation.deployer.clone_from(&provenance.by);
+        if !matches!(provenance.cause, Cause::Rollback { .. }) {
+            daily.repository.clone_from(&provenance.repository);
         }
     }
 }

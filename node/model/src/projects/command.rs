@@ -40,7 +40,7 @@ pub enum ProjectChange {
     Remove {
         forgets_data: bool,
     },
-    /// The leader proposes them, for the record as of [`Project::edits`].
+    /// What the leader has planned, for the record as of [`Project::edits`].
     Steps {
         edits: u64,
         steps: Vec<Step>,
@@ -50,14 +50,14 @@ pub enum ProjectChange {
         node: NodeId,
         reports: Vec<SpotReport>,
     },
-    /// Since release 0.18.0.
+    /// A change between deploys, such as `stop` or `run`. Since release 0.18.0.
     Daily(Box<DailyChange>),
-    /// What the switch of this job will deploy. Since release 0.26.0.
+    /// The services that this job will deploy when it switches the volumes. Since release 0.26.0.
     Stage {
         job: JobId,
         project: Box<SavedProject>,
     },
-    /// What the hosts have answered about the record as of [`Project::edits`]. Since release
+    /// Which hosts have the paths that the record as of [`Project::edits`] needs. Since release
     /// 0.26.0, like the next two.
     Survey {
         edits: u64,
@@ -67,7 +67,8 @@ pub enum ProjectChange {
     LeavePaths,
     /// Its services may run on hosts that lack these read-only paths.
     ForgetPaths(Vec<String>),
-    /// The fleet gives up the data that the removal of this time has left. Since release 0.29.0.
+    /// The fleet deletes the data that `down` has left, or hands it back to Compose. `removed`:
+    /// when that `down` began. Since release 0.29.0.
     Part {
         removed: LogTime,
         parting: Box<Parting>,
@@ -77,7 +78,7 @@ pub enum ProjectChange {
 /// What a project should become.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Deployment {
-    /// The revision that it follows; 0: there is no such project.
+    /// The revision that the deploy was prepared for; 0: there is no such project.
     pub after: u64,
     pub origin: String,
     pub services: Vec<Service>,
@@ -85,11 +86,11 @@ pub struct Deployment {
     pub is_of_0_15: Added<bool, 2>,
     /// The host on which it replaces the containers of Compose.
     pub take_over: Added<Option<NodeId>, 3>,
-    /// `None`: it stays as it is. Since release 0.16.0.
+    /// `None`: the project keeps its patience. Since release 0.16.0.
     pub patience: Added<Option<Patience>, 4>,
     /// Since release 0.18.0.
     pub provenance: Added<Option<Provenance>, 5>,
-    /// `None`: it stays as it is. Since release 0.26.0.
+    /// `None`: the project keeps its survey. Since release 0.26.0.
     pub survey: Added<Option<HostSurvey>, 14>,
     /// The host for the project, unless its data is on another one.
     pub home: Option<NodeId>,
@@ -97,7 +98,7 @@ pub struct Deployment {
     pub found: Vec<(Pin, NodeId)>,
     /// The project starts anew without its data.
     pub abandons_data: bool,
-    /// See [`Project::secrets_revision`].
+    /// The revision of the fleet's secrets whose values the services have.
     pub secrets_revision: u64,
 }
 
@@ -113,7 +114,8 @@ pub enum Step {
         trial: Option<Trial>,
         why: String,
     },
-    /// Creates the container of a copy again, unless it has another part by now.
+    /// Creates the container of a copy again. Does nothing unless `part` is still the sub-operation
+    /// of the copy's newest container.
     Replace {
         copy: CopyId,
         part: SubOperationId,
@@ -122,7 +124,7 @@ pub enum Step {
     },
     /// Removes a container.
     Release(CopyId),
-    /// Ends the trial of a container.
+    /// Ends the trial of a container that has passed the health gate.
     Admit(CopyId),
     /// The image of a service exposes these TCP ports.
     Expose {
@@ -134,6 +136,7 @@ pub enum Step {
         failure: Failure,
         rolls_back: bool,
     },
+    /// The project has a new standby, or its standby is ready.
     Standby(Standby),
     /// The deploy, its rollback, or the removal has ended.
     Finish,
@@ -144,7 +147,7 @@ pub enum Step {
     Canary(String, super::Canary),
     /// A container gets connections while its trial goes on. Since release 0.23.0.
     Open(CopyId),
-    /// The start after a switch has ended. Since release 0.26.0.
+    /// After a restore, move or failover, all services are up or have failed. Since release 0.26.0.
     Started,
     /// Notes where this service listens. Since release 0.26.0, like the next two.
     Listened(String, Listened),
@@ -171,30 +174,52 @@ pub enum Step {
 }
 
 impl ProjectChange {
-    /// The lowest format level that includes it.
+    /// The lowest format level that includes the change. The fleet must have agreed on that level
+    /// before a node proposes it.
     pub fn level(&self) -> FormatLevel {
         match self {
-            Self::Deploy(new) if new.services.iter().any(is_of_0_28) => FormatLevel::V0_28,
-            Self::Deploy(new) if new.services.iter().any(exceeds_old_limits) => FormatLevel::V0_26,
-            Self::Part { .. } => FormatLevel::V0_29,
-            Self::Survey { .. } | Self::LeavePaths | Self::ForgetPaths(_) => FormatLevel::V0_26,
-            Self::Deploy(new) if new.survey.is_some() => FormatLevel::V0_26,
-            Self::Deploy(new) if new.services.iter().any(|it| it.cache.is_some()) => FormatLevel::V0_22,
-            Self::Deploy(new) if new.services.iter().any(|it| it.tar_hook.is_some()) => FormatLevel::V0_21,
-            Self::Deploy(new) if new.services.iter().any(is_of_0_19) => FormatLevel::V0_19,
-            Self::Stage { .. } => FormatLevel::V0_26,
-            Self::Daily(_) => FormatLevel::V0_18,
-            Self::Deploy(new) if new.provenance.is_some() => FormatLevel::V0_18,
-            Self::Deploy(new) if new.services.iter().any(is_of_0_17) => FormatLevel::V0_17,
-            Self::Deploy(deployment) if deployment.patience.is_some() => FormatLevel::V0_16,
-            Self::Deploy(deployment) if *deployment.is_of_0_15 => FormatLevel::V0_15,
-            Self::Spots { .. } => FormatLevel::V0_15,
+            Self::Deploy(deployment) => deployment.level(),
             Self::Steps { steps, .. } => steps.iter().map(Step::level).max().unwrap_or(FormatLevel::V0_14),
-            _ => FormatLevel::V0_14,
+            Self::Remove { .. } => FormatLevel::V0_14,
+            Self::Spots { .. } => FormatLevel::V0_15,
+            Self::Daily(_) => FormatLevel::V0_18,
+            Self::Stage { .. } | Self::Survey { .. } | Self::LeavePaths | Self::ForgetPaths(_) => {
+                FormatLevel::V0_26
+            }
+            Self::Part { .. } => FormatLevel::V0_29,
         }
     }
 }
 
+impl Deployment {
+    /// The level of the newest feature that the deploy uses.
+    fn level(&self) -> FormatLevel {
+        let any_service = |uses_feature: fn(&Service) -> bool| self.services.iter().any(uses_feature);
+        if any_service(is_of_0_28) {
+            FormatLevel::V0_28
+        } else if any_service(exceeds_old_limits) || self.survey.is_some() {
+            FormatLevel::V0_26
+        } else if any_service(|service| service.cache.is_some()) {
+            FormatLevel::V0_22
+        } else if any_service(|service| service.tar_hook.is_some()) {
+            FormatLevel::V0_21
+        } else if any_service(is_of_0_19) {
+            FormatLevel::V0_19
+        } else if self.provenance.is_some() {
+            FormatLevel::V0_18
+        } else if any_service(is_of_0_17) {
+            FormatLevel::V0_17
+        } else if self.patience.is_some() {
+            FormatLevel::V0_16
+        } else if *self.is_of_0_15 {
+            FormatLevel::V0_15
+        } else {
+            FormatLevel::V0_14
+        }
+    }
+}
+
+/// Whether a release before 0.26.0 would refuse the service's container, or a hook's, as too large.
 fn exceeds_old_limits(service: &Service) -> bool {
     let mut hooks = service.routine.pre_start.iter();
     service.container.exceeds_old_limits() || hooks.any(|hook| service.one_off(hook).exceeds_old_limits())
@@ -264,7 +289,8 @@ pub enum ProjectRead {
     One(SessionId),
     /// The first one after this name.
     After(Option<SessionId>),
-    /// The project as a switch has replaced it, without runs. Since release 0.26.0.
+    /// The project as it was before the switch with this number, without runs. Since release
+    /// 0.26.0.
     Replaced {
         name: SessionId,
         switch: u32,
@@ -275,14 +301,15 @@ pub enum ProjectRead {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct ProjectInfo {
     pub project: CowBox<Project>,
-    /// Oldest first.
+    /// The runs of its services, oldest first.
     pub runs: Vec<Kept>,
     /// The nodes that have its newest recovery point. Since release 0.16.0.
     pub holders: Added<Vec<NodeId>, 2>,
     /// The runs of its one-off containers. Since release 0.18.0.
     pub one_offs: Added<Vec<Kept>, 3>,
-    /// A job of the session works on the runs with volumes; and it keeps them stopped.
+    /// A backup, restore, move or failover works on the runs with volumes.
     pub has_job: bool,
+    /// That job keeps their containers stopped.
     pub is_held: bool,
     pub now: LogTime,
 }
@@ -293,30 +320,32 @@ impl ProjectInfo {
         self.runs.iter().filter(move |run| run.is_of(service))
     }
 
-    /// Those of its services, and of its one-off containers.
+    /// The runs of its services, and of its one-off containers.
     pub fn all_runs(&self) -> impl Iterator<Item = &Kept> {
         self.runs.iter().chain(&*self.one_offs)
     }
 }
 
-/// The run of a service that gets its new containers. Between deploys, that is any run that it has:
-/// a restore may have brought back an older version.
+/// The run of a service that gets its new containers: the newest one of the wanted version. Between
+/// deploys another version will do, since a restore may have brought back an older one.
 pub(super) fn current_run<'a>(
     project: &Project,
     service: &Service,
     runs: impl Iterator<Item = &'a Kept>,
 ) -> Option<&'a Kept> {
-    let runs = runs.filter(|run| !run.is_shelved());
-    let versions = runs.filter_map(|run| Some((run, run.service().filter(|it| it.service == service.name)?)));
-    let matching = versions.map(|(run, setup)| (setup.version == service.version(), run));
-    let best = matching.max_by_key(|(is_same, run)| (*is_same, run.run));
-    best.filter(|(is_same, _)| *is_same || !project.phase.is_rolling()).map(|(_, run)| run)
+    let has_wanted_version = |run: &Kept| run.service_version() == Some(service.version());
+    let own_runs = runs.filter(|run| run.is_of(&service.name) && !run.is_shelved());
+    let best = own_runs.max_by_key(|run| (has_wanted_version(run), run.run))?;
+    if project.phase.is_rolling() && !has_wanted_version(best) {
+        return None;
+    }
+    Some(best)
 }
 
 /// The node of the runs with volumes. A job of the session may have moved them.
 pub(super) fn node_of_volumes<'a>(runs: impl Iterator<Item = &'a Kept>) -> Option<NodeId> {
     longshore_core::mutant!("move-a-project-without-its-data" => return None);
-    let copies = runs.filter(|run| !run.volumes().is_empty()).flat_map(|run| run.wanted());
+    let copies = runs.filter(|run| run.uses_volumes()).flat_map(|run| run.wanted());
     copies.map(|(_, copy)| copy).find(|copy| copy.is_placed()).map(|copy| copy.node)
 }
 

@@ -12,14 +12,14 @@ use super::one_offs::{JobRules, OneOffs, Overrides};
 use super::record::{Phase, Project};
 use super::service::Service;
 use super::table::Surroundings;
-use crate::operations::{CopyId, Kept, Operations, UpkeepChange};
+use crate::operations::{CopyId, Kept, OperationId, Operations, UpkeepChange};
 
 /// What a service does besides running.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Routine {
-    /// It has no replicas, and only runs in one-off containers.
+    /// The service is a job: it has no replicas, and only runs in one-off containers.
     pub job: Option<JobRules>,
-    /// They count for the version.
+    /// The hooks that must pass before a new version starts. They count for the version.
     pub pre_start: Vec<Overrides>,
     /// The time limit of its one-off containers. `None`: the usual one.
     pub timeout_ms: Option<u64>,
@@ -29,25 +29,29 @@ pub struct Routine {
 /// How far the `pre_start` of a version is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub struct HookProgress {
+    /// The number of hooks that have passed.
     pub passed: u32,
-    /// When the last one has passed.
+    /// When the last of them has passed.
     pub at: LogTime,
 }
 
-/// As [`HookProgress::passed`]: all had passed, and a restore has brought back data from before
-/// that. The user may have wanted to undo them, so only the next deploy of a file runs them again.
+/// A value of [`HookProgress::passed`]: all hooks had passed, and a restore has brought back data
+/// from before that. The user may have wanted to undo them, so only the next deploy of a file runs
+/// them again.
 const UNDONE: u32 = u32::MAX;
 
-/// See the module's docs.
+/// What a project's record keeps from one deploy to the next: its history, stopped services, hooks,
+/// one-off containers and automatic deploys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Daily {
-    /// Oldest first.
+    /// The history, oldest first.
     pub deploys: Vec<DeployEntry>,
     /// The Git remote and the path in it, of the last deploy from a file.
     pub repository: Option<String>,
-    /// Services that should stop, or that a deploy must not start. A name goes once its runs say so.
+    /// The services that should stop, or that a deploy must not start. A name is removed once the
+    /// service's runs are marked as stopped.
     pub stopping: BTreeSet<String>,
-    /// By version. One without an entry owes no hook.
+    /// How far the `pre_start` of each version is. A version without an entry owes no hook.
     pub hooks: BTreeMap<u64, HookProgress>,
     pub one_offs: OneOffs,
     pub automation: Automation,
@@ -57,7 +61,8 @@ pub struct Daily {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum DailyChange {
     Stop(BTreeSet<String>),
-    /// Also starts what these services need. For the record of this revision, like `Run`.
+    /// Also starts what these services need. It is refused, like `Run`, if the project has another
+    /// revision by now.
     Start {
         revision: u64,
         services: BTreeSet<String>,
@@ -68,6 +73,7 @@ pub enum DailyChange {
         service: String,
         overrides: Overrides,
     },
+    /// Cancels the one-off container with this number.
     Cancel(u64),
     Automation(AutomationChange),
 }
@@ -82,10 +88,16 @@ impl Service {
 impl Project {
     /// Whether a user has stopped a service. `runs`: those of the project.
     pub fn is_stopped<'a>(&self, service: &Service, runs: impl IntoIterator<Item = &'a Kept>) -> bool {
+        if self.daily.stopping.contains(&service.name) {
+            return true;
+        }
+        // The runs of a job are stopped without a user too.
+        if service.is_on_demand() || self.is_job(&service.name) {
+            return false;
+        }
+
         let mut own = runs.into_iter().filter(|run| run.is_of(&service.name) && !run.is_shelved()).peekable();
-        let keeps_running = !service.is_on_demand() && !self.is_job(&service.name);
-        let are_stopped = own.peek().is_some() && own.all(|run| run.stopped && !self.is_done(run));
-        self.daily.stopping.contains(&service.name) || keeps_running && are_stopped
+        own.peek().is_some() && own.all(|run| run.stopped && !self.is_done(run))
     }
 
     /// Whether all containers of a run have exited with code 0.
@@ -95,6 +107,7 @@ impl Project {
 
     /// These services, and all that they depend on.
     pub fn with_needs(&self, mut names: BTreeSet<String>) -> BTreeSet<String> {
+        // A service comes after those that it needs, so one pass from the end finds all.
         for service in self.services.iter().rev() {
             if names.contains(&service.name) {
                 names.extend(service.needs.iter().map(|(name, _)| name.clone()));
@@ -111,23 +124,26 @@ impl Project {
 
     /// The services that run on data from before their `pre_start`.
     pub fn ahead_of_their_data(&self) -> impl Iterator<Item = &Service> {
-        let is_undone =
-            |it: &&Service| self.daily.hooks.get(&it.version()).is_some_and(|it| it.passed == UNDONE);
-        self.services.iter().filter(is_undone)
+        self.services.iter().filter(|service| {
+            self.daily.hooks.get(&service.version()).is_some_and(|progress| progress.passed == UNDONE)
+        })
     }
 
-    /// Follows a restore to a point of this time. `None`: the data from before the restore is back.
+    /// Marks the `pre_start` hooks as undone that have passed after the restored point was `taken`.
+    /// `None`: the data from before the restore is back, so they count as passed again.
     pub(crate) fn set_hooks_back(&mut self, taken: Option<LogTime>) {
-        let Self { daily, services, .. } = self;
-        for service in services {
-            let all = service.routine.pre_start.len() as u32;
-            if let Some(progress) = daily.hooks.get_mut(&service.version()).filter(|it| it.passed >= all) {
-                progress.passed = if taken.is_some_and(|taken| taken < progress.at) { UNDONE } else { all };
+        for service in &self.services {
+            let Some(progress) = self.daily.hooks.get_mut(&service.version()) else { continue };
+            let hook_count = service.routine.pre_start.len() as u32;
+            if progress.passed < hook_count {
+                continue;
             }
+            let is_data_older = taken.is_some_and(|taken| taken < progress.at);
+            progress.passed = if is_data_older { UNDONE } else { hook_count };
         }
     }
 
-    /// Returns the reply.
+    /// Returns the number of the new one-off container for `Run`, and otherwise the revision.
     pub(super) fn change_daily(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -145,7 +161,8 @@ impl Project {
             }
             DailyChange::Stop(mut names) => {
                 names.retain(|name| self.service(name).is_some());
-                self.cancel_one_offs(around, |it| names.contains(&it.service));
+                self.cancel_one_offs(around, |one_off| names.contains(&one_off.service));
+                // The planner stops them in order: dependants first.
                 self.daily.stopping.extend(names);
             }
             DailyChange::Start { services, .. } => self.start(around, services)?,
@@ -159,92 +176,124 @@ impl Project {
         Ok(reply)
     }
 
+    /// Stops the runs of the service `name`, except those that have done their work.
     pub(super) fn stop(&mut self, around: &mut Surroundings<'_>, name: &str) {
-        let own: Vec<&Kept> =
-            around.operations.of_project(&self.name).filter(|run| run.is_of(name)).collect();
-        if self.service(name).is_some_and(|it| self.can_forget_stop(it, &own)) {
+        let own_runs = Vec::from_iter(around.operations.of_project(&self.name).filter(|run| run.is_of(name)));
+        if self.service(name).is_some_and(|service| self.can_forget_stop(service, &own_runs)) {
             self.daily.stopping.remove(name);
         }
-        for run in Vec::from_iter(own.iter().filter(|run| !self.is_done(run)).map(|run| run.run)) {
-            let (now, unix_ms) = (around.occasion.now, around.occasion.unix_ms);
-            around.operations.change_upkeep(run, UpkeepChange::Stop, now, unix_ms).expect("the run is kept");
+
+        let unfinished = Vec::from_iter(own_runs.iter().filter(|run| !self.is_done(run)).map(|run| run.run));
+        for run in unfinished {
+            around.change_upkeep(run, UpkeepChange::Stop);
         }
     }
 
-    /// Whether a stopped service stays down without its entry in [`Daily::stopping`].
-    pub(super) fn can_forget_stop(&self, service: &Service, own: &[&Kept]) -> bool {
-        let needs_none = self.has_completed(service, own.iter().copied()) || !service.has_replicas();
-        !self.phase.is_rolling() && !service.is_on_demand() && (needs_none || !own.is_empty())
+    /// Whether a stopped service stays down without its entry in [`Daily::stopping`]: it has runs
+    /// that remember the stop, or it needs no container anyway.
+    pub(super) fn can_forget_stop(&self, service: &Service, own_runs: &[&Kept]) -> bool {
+        let needs_no_container =
+            self.has_completed(service, own_runs.iter().copied()) || !service.has_replicas();
+        !self.phase.is_rolling() && !service.is_on_demand() && (needs_no_container || !own_runs.is_empty())
     }
 
+    /// Starts these services, and all that they need.
     fn start(&mut self, around: &mut Surroundings<'_>, names: BTreeSet<String>) -> Result<(), ProjectError> {
-        let (names, occasion) = (self.with_needs(names), around.occasion);
-        let (mut current, mut outdated) = (Vec::new(), Vec::new());
-        for service in self.services.iter().filter(|it| names.contains(&it.name) && !it.is_on_demand()) {
-            let own = around.operations.of_project(&self.name).filter(|run| run.is_of(&service.name));
-            for run in
-                own.filter(|run| !self.is_job(&service.name) && (service.has_ports() || !self.is_done(run)))
-            {
-                // A deploy has passed it by while it was stopped.
-                if run.stopped && run.service().is_some_and(|setup| setup.version != service.version()) {
-                    outdated.extend(run.wanted().map(|(copy, _)| CopyId { run: run.run, copy: copy as u32 }));
+        let names = self.with_needs(names);
+        let mut current_runs: Vec<OperationId> = Vec::new();
+        let mut outdated_copies: Vec<CopyId> = Vec::new();
+        for service in self.services.iter().filter(|service| names.contains(&service.name)) {
+            for run in around.operations.of_project(&self.name).filter(|run| self.can_start(service, run)) {
+                // A deploy has left the old version while it was stopped. The planner adds the new
+                // one.
+                if run.stopped && run.service_version() != Some(service.version()) {
+                    outdated_copies.extend(run.wanted_ids());
                 } else {
-                    current.push(run.run);
+                    current_runs.push(run.run);
                 }
             }
         }
-        if !outdated.is_empty() && around.has_job(&self.name) {
+        if !outdated_copies.is_empty() && around.has_job(&self.name) {
             return Err(ProjectError::Busy);
         }
-        outdated.into_iter().for_each(|copy| around.operations.release_copy(copy, occasion));
-        for run in current {
-            let started =
-                around.operations.change_upkeep(run, UpkeepChange::Start, occasion.now, occasion.unix_ms);
-            started.expect("the run is kept");
+
+        for copy in outdated_copies {
+            around.operations.release_copy(copy, around.occasion);
+        }
+        for run in current_runs {
+            around.change_upkeep(run, UpkeepChange::Start);
         }
         self.daily.stopping.retain(|name| !names.contains(name));
         Ok(())
     }
 
-    /// Call it before the record gets the services of a deploy, like [`Self::owe_hooks`].
-    pub(super) fn keep_stopped(&mut self, new: &[Service], cause: &Cause, operations: &Operations) {
-        let starts =
-            |it: &Service| matches!(cause, Cause::File | Cause::Restart) && !it.setup().compose.is_left_alone;
-        let stopped =
-            new.iter().filter(|it| !starts(it) && self.is_stopped(it, operations.of_project(&self.name)));
-        self.daily.stopping = stopped.map(|service| service.name.clone()).collect();
+    /// Whether `start` of a service applies to this run. It repeats no job, and no finished work;
+    /// but a server that has exited with code 0 was only stopped.
+    fn can_start(&self, service: &Service, run: &Kept) -> bool {
+        let is_job = service.is_on_demand() || self.is_job(&service.name);
+        run.is_of(&service.name) && !is_job && (service.has_ports() || !self.is_done(run))
     }
 
-    /// `is_afresh`: the project begins without its data.
-    pub(super) fn owe_hooks(&mut self, new: &[Service], cause: &Cause, is_afresh: bool) {
+    /// Lets stopped services stay stopped during a deploy, unless a user's `up` or `restart`
+    /// includes them. Call it before the record gets the services `new`.
+    pub(super) fn keep_stopped(&mut self, new: &[Service], cause: &Cause, operations: &Operations) {
+        let starts_services = matches!(cause, Cause::File | Cause::Restart);
+        let stays_stopped = |service: &&Service| {
+            let is_started = starts_services && !service.is_left_alone();
+            !is_started && self.is_stopped(service, operations.of_project(&self.name))
+        };
+        self.daily.stopping = new.iter().filter(stays_stopped).map(|service| service.name.clone()).collect();
+    }
+
+    /// Decides which `pre_start` hooks a deploy must run. Call it before the record gets the
+    /// services `new`.
+    pub(super) fn owe_hooks(&mut self, new: &[Service], cause: &Cause, abandons_data: bool) {
         longshore_core::mutant!("migrate-at-a-restart" => if *cause == Cause::Restart {
-            return self.owe_hooks(new, &Cause::File, is_afresh);
+            return self.owe_hooks(new, &Cause::File, abandons_data);
         });
-        let mut hooks = std::mem::take(&mut self.daily.hooks);
-        // Those of the last failed deploy stay, since it may be repeated.
-        hooks.retain(|version, progress| {
-            let is_recent = self.phase != Phase::Deployed && progress.at >= self.began;
-            !is_afresh && (is_recent || self.all_services().chain(new).any(|it| it.version() == *version))
-        });
-        for service in new.iter().filter(|it| !it.routine.pre_start.is_empty()) {
-            let (version, before) = (service.version(), self.service(&service.name).map(Service::version));
-            let is_undone = hooks.get(&version).is_some_and(|it| it.passed == UNDONE);
+        let mut hooks = if abandons_data { BTreeMap::new() } else { self.hooks_to_remember(new) };
+
+        for service in new.iter().filter(|service| !service.routine.pre_start.is_empty()) {
+            let version = service.version();
+            let old_version = self.service(&service.name).map(Service::version);
+            let is_undone = hooks.get(&version).is_some_and(|progress| progress.passed == UNDONE);
             match cause {
-                Cause::File | Cause::Git { .. } if is_undone && !service.setup().compose.is_left_alone => {
+                // A restore has undone the hooks, and a deploy of the file asks for them again.
+                Cause::File | Cause::Git { .. } if is_undone && !service.is_left_alone() => {
                     hooks.insert(version, HookProgress::default());
                 }
-                Cause::Rollback { .. } => drop(hooks.remove(&version)),
-                Cause::Restart | Cause::Secret => {
-                    hooks.extend(before.and_then(|it| hooks.get(&it).copied()).map(|it| (version, it)));
+                // An old migration must not run on new data.
+                Cause::Rollback { .. } => {
+                    hooks.remove(&version);
                 }
-                _ if before == Some(version) && !is_afresh => {}
-                _ => drop(hooks.entry(version).or_default()),
+                // The program is the same, so the new version is as far as the old one.
+                Cause::Restart | Cause::Secret => {
+                    if let Some(progress) = old_version.and_then(|old| hooks.get(&old).copied()) {
+                        hooks.insert(version, progress);
+                    }
+                }
+                _ if old_version == Some(version) && !abandons_data => {}
+                _ => {
+                    hooks.entry(version).or_default();
+                }
             }
         }
         self.daily.hooks = hooks;
     }
 
-    /// After a good deploy or a restore. A return to another version then runs its hooks again.
+    /// The progress of the hooks that still matter when a deploy of the services `new` begins.
+    fn hooks_to_remember(&self, new: &[Service]) -> BTreeMap<u64, HookProgress> {
+        let mut hooks = self.daily.hooks.clone();
+        hooks.retain(|version, progress| {
+            // The last deploy may be repeated if it has failed.
+            let is_of_failed_deploy = self.phase != Phase::Deployed && progress.at >= self.began;
+            is_of_failed_deploy || self.all_services().chain(new).any(|service| service.version() == *version)
+        });
+        hooks
+    }
+
+    /// Call it after a good deploy or a restore. A later deploy of another version then runs that
+    /// version's hooks again.
     pub(super) fn forget_other_hooks(&mut self) {
         let Self { daily, services, .. } = self;
         daily.hooks.retain(|version, _| services.iter().any(|service| service.version() == *version));

@@ -10,7 +10,7 @@ use super::record::Project;
 use super::service::{Copies, Service};
 use super::survey::{HostSurvey, PathAnswers, PathContent};
 
-/// No absolute path begins like this.
+/// Begins the key of a network in a survey. No absolute path begins like this.
 const KEY_PREFIX: &str = "network:";
 
 /// The network that a key of a survey stands for. `None`: it is a path.
@@ -19,13 +19,15 @@ pub fn surveyed_network(key: &str) -> Option<&str> {
 }
 
 impl Service {
-    /// The keys of its external networks. A global service means those of each host.
+    /// The survey's keys for its external networks. A global service has none: it means each host's
+    /// own networks.
     pub(super) fn network_keys(&self) -> BTreeSet<String> {
         if self.copies == Copies::Global || !self.needs_image() {
             return BTreeSet::new();
         }
         let networks = self.setup().networks.iter().map(|attachment| &attachment.network);
-        networks.filter(|it| it.is_external).map(|it| format!("{KEY_PREFIX}{}", it.name)).collect()
+        let external = networks.filter(|network| network.is_external);
+        external.map(|network| format!("{KEY_PREFIX}{}", network.name)).collect()
     }
 }
 
@@ -36,6 +38,8 @@ impl Project {
             Some(home) => vec![home],
             None => Vec::from_iter(answers.keys().copied()),
         };
+
+        // Hosts report such a network as a `File`.
         let keys = self.services.iter().flat_map(Service::network_keys);
         let needed = keys.filter(|key| self.content_on(&hosts, key, answers) == PathContent::File);
         needed.map(|key| (key, PathContent::File)).collect()
@@ -45,7 +49,8 @@ impl Project {
 impl HostSurvey {
     /// The external networks that a service needs, and that a host is not known to have.
     pub fn missing_networks(&self, service: &Service, node: NodeId) -> Vec<String> {
-        let is_missing = |key: &&String| self.paths.get(*key).is_some_and(|it| !it.hosts.contains(&node));
+        let is_missing =
+            |key: &&String| self.paths.get(*key).is_some_and(|needed| !needed.hosts.contains(&node));
         let keys = service.network_keys();
         keys.iter().filter(is_missing).filter_map(|key| surveyed_network(key)).map(str::to_owned).collect()
     }

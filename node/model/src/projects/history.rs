@@ -7,15 +7,18 @@ use bincode::{Decode, Encode};
 use super::automation::Principal;
 use super::record::{Phase, Project};
 use super::restoring::Patience;
-use super::service::{Service, set_versions};
+use super::service::{Service, set_versions, short_hash};
 use crate::access::Actor;
 use crate::added::Added;
 use crate::codec;
 
-/// The good deploys whose services are kept, and their bytes together. Equal ones count once.
+/// Most good deploys of a project whose services are kept. Equal ones count once.
 pub const RELEASES_MAX: usize = 10;
+/// Most encoded bytes of these services together.
 const RELEASES_BYTES_MAX: usize = 2 << 20;
+/// Most lines of a project's history.
 const ENTRIES_MAX: usize = 40;
+/// Most names of changed services in one line.
 const CHANGED_MAX: usize = 20;
 
 /// Why a deploy has begun.
@@ -30,11 +33,11 @@ pub enum Cause {
     },
     /// One of the fleet's secrets has a new value.
     Secret,
-    /// `stamp`: that of the Git source when the commit was found.
+    /// A new commit. `stamp`: [`Automation::stamp`](super::Automation::stamp) when it was found.
     Git {
         stamp: u64,
     },
-    /// Newer images, for the order with this number. `point`: the one taken before.
+    /// Newer images, for the order with this number. `point`: the recovery point taken before.
     Update {
         order: u64,
         point: Option<String>,
@@ -49,7 +52,7 @@ pub struct Provenance {
     pub cause: Cause,
     /// `None`: the fleet itself.
     pub by: Option<Principal>,
-    /// See [`Daily::repository`](super::Daily::repository).
+    /// The Git remote, and the folder in it that has the compose file.
     pub repository: Option<String>,
     pub commit: Option<String>,
 }
@@ -64,9 +67,9 @@ pub struct DeployEntry {
     pub commit: Option<String>,
     /// The first names of the services that it has added, changed or removed.
     pub changed: Vec<String>,
-    /// `None`: it is under way, or a later one has replaced it.
+    /// `None`: the deploy is under way, or a later one has replaced it before its end.
     pub ended: Option<Phase>,
-    /// See [`content_of`].
+    /// The hash of its services, from [`content_of`]. It is the key of its [`Release`].
     pub content: u64,
     /// The files and build contexts that hosts keep for it. Only the last good entry of each
     /// [`Release`] has them.
@@ -77,29 +80,48 @@ pub struct DeployEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Release {
     pub services: Vec<Service>,
-    /// Those that had done their work.
+    /// The names of the services that had done their work.
     pub completed: BTreeSet<String>,
     pub patience: Patience,
 }
 
-/// Those of one project, by [`content_of`].
+/// The releases of one project, by [`content_of`].
 pub(super) type Releases = BTreeMap<u64, Release>;
 
 fn hash(value: &impl Encode) -> u64 {
     let mut bytes = Vec::new();
     codec::encode_into(value, &mut bytes);
-    blake3::hash(&bytes).as_bytes().first_chunk().map_or(0, |it| u64::from_le_bytes(*it))
+    short_hash(&bytes)
 }
 
-fn hashes(services: &[Service]) -> BTreeMap<&String, u64> {
-    let of = |it: &Service| {
-        let files =
-            Vec::from_iter(it.setup().data.sources.iter().filter_map(|it| Some(it.archive.as_ref()?.digest)));
-        let policy: Added<_, 9> = it.elasticity.policy.into();
-        let settings = (it.declared_copies(), &it.places, &it.needs, &it.published, &it.walls, &it.routine);
-        hash(&(it.version(), settings, files, &it.web, policy, it.cache))
-    };
-    services.iter().map(|service| (&service.name, of(service))).collect()
+/// A hash of a service's version, and of the settings that can change without a new container.
+fn hash_of_service(service: &Service) -> u64 {
+    let archives = service.setup().data.sources.iter().filter_map(|source| source.archive.as_ref());
+    let files = Vec::from_iter(archives.map(|archive| archive.digest));
+    // Without a policy this adds no bytes, so the hashes of earlier releases stay the same.
+    let policy: Added<_, 9> = service.elasticity.policy.into();
+    let settings = (
+        service.declared_copies(),
+        &service.places,
+        &service.needs,
+        &service.published,
+        &service.walls,
+        &service.routine,
+    );
+    hash(&(service.version(), settings, files, &service.web, policy, service.cache))
+}
+
+fn hashes_by_name(services: &[Service]) -> BTreeMap<&String, u64> {
+    services.iter().map(|service| (&service.name, hash_of_service(service))).collect()
+}
+
+/// The first names of the services that were added, changed or removed.
+fn changed_names(old: &[Service], new: &[Service]) -> Vec<String> {
+    let old = hashes_by_name(old);
+    let new = hashes_by_name(new);
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).copied().collect();
+    let changed = names.into_iter().filter(|name| old.get(name) != new.get(name));
+    changed.take(CHANGED_MAX).cloned().collect()
 }
 
 /// A hash of what a rollback brings back. A restart, or a new value of a fleet's secret, keeps it.
@@ -107,10 +129,36 @@ pub fn content_of(services: &[Service]) -> u64 {
     let mut plain = services.to_vec();
     for setup in plain.iter_mut().filter_map(|service| service.container.service.as_deref_mut()) {
         setup.compose.recreated = 0;
-        setup.secrets.iter_mut().filter(|it| it.is_external).for_each(|it| it.sealed.clear());
+        for secret in setup.secrets.iter_mut().filter(|secret| secret.is_external) {
+            secret.sealed.clear();
+        }
     }
     set_versions(&mut plain);
-    hash(&hashes(&plain))
+    hash(&hashes_by_name(&plain))
+}
+
+/// Keeps the release of the newest deploy, and as many older ones as fit. An entry of `earlier`
+/// whose release is dropped, or now belongs to a later entry, loses its archives.
+fn keep_release(releases: &mut Releases, content: u64, newest: Release, earlier: &mut [DeployEntry]) {
+    let bytes_of = |release: &Release| codec::encode(release).map_or(0, |bytes| bytes.len());
+    let mut older = std::mem::take(releases);
+    older.remove(&content);
+
+    let mut bytes = bytes_of(&newest);
+    releases.insert(content, newest);
+
+    for entry in earlier.iter_mut().rev().filter(|entry| entry.archives.is_some()) {
+        let Some(release) = older.remove(&entry.content) else {
+            entry.archives = None;
+            continue;
+        };
+        bytes += bytes_of(&release);
+        if releases.len() < RELEASES_MAX && bytes <= RELEASES_BYTES_MAX {
+            releases.insert(entry.content, release);
+        } else {
+            entry.archives = None;
+        }
+    }
 }
 
 impl Project {
@@ -125,8 +173,8 @@ impl Project {
 
     /// Whether a deploy was good, and its services are kept.
     pub fn can_return_to(&self, entry: &DeployEntry) -> bool {
-        let is_kept =
-            self.daily.deploys.iter().any(|it| it.content == entry.content && it.archives.is_some());
+        let mut deploys = self.daily.deploys.iter();
+        let is_kept = deploys.any(|other| other.content == entry.content && other.archives.is_some());
         is_kept && entry.ended == Some(Phase::Deployed)
     }
 
@@ -147,38 +195,47 @@ impl Project {
         self.daily.deploys.iter().filter_map(|entry| entry.archives.as_ref()).flatten().copied()
     }
 
-    /// Notes the deploy that has just begun. `old`: the services before it.
-    pub(super) fn open_entry(&mut self, old: &[Service], from: &Provenance) {
-        let (old, new, content) = (hashes(old), hashes(&self.services), content_of(&self.services));
-        let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
-        let changed =
-            BTreeSet::from_iter(changed).into_iter().take(CHANGED_MAX).map(|it| it.to_string()).collect();
-        let same = self.daily.deploys.iter().rfind(|it| it.content == content && from.cause != Cause::File);
+    /// Adds the deploy that has just begun to the history. `old`: the services before it.
+    pub(super) fn open_entry(&mut self, old: &[Service], provenance: &Provenance) {
+        let content = content_of(&self.services);
+
+        // A rollback or a restart names no commit. It has that of the deploy which it repeats.
+        let mut commit = provenance.commit.clone();
+        if commit.is_none() && provenance.cause != Cause::File {
+            let repeated = self.daily.deploys.iter().rfind(|entry| entry.content == content);
+            commit = repeated.and_then(|entry| entry.commit.clone());
+        }
+
         let entry = DeployEntry {
             revision: self.revision,
             unix_ms: self.unix_ms,
-            by: from.by.as_ref().map(|by| by.actor.clone()),
-            cause: from.cause.clone(),
-            commit: from.commit.clone().or_else(|| same?.commit.clone()),
-            changed,
+            by: provenance.by.as_ref().map(|by| by.actor.clone()),
+            cause: provenance.cause.clone(),
+            commit,
+            changed: changed_names(old, &self.services),
             ended: None,
             content,
             archives: None,
         };
+
         let deploys = &mut self.daily.deploys;
         if deploys.len() >= ENTRIES_MAX {
-            deploys.remove(deploys.iter().position(|it| it.archives.is_none()).unwrap_or_default());
+            // The entries with archives stand for the kept releases, so they go last.
+            let oldest = deploys.iter().position(|entry| entry.archives.is_none()).unwrap_or_default();
+            deploys.remove(oldest);
         }
         deploys.push(entry);
     }
 
-    /// Begins the history with what an earlier release has deployed.
+    /// If a release before 0.18.0 has deployed the project, makes its services the first entry of
+    /// the history, so that a rollback can reach them.
     pub(super) fn begin_history(&mut self, releases: &mut Releases) {
-        if self.daily.deploys.is_empty() && matches!(self.phase, Phase::Deployed | Phase::RolledBack) {
+        let has_good_services = matches!(self.phase, Phase::Deployed | Phase::RolledBack);
+        if self.daily.deploys.is_empty() && has_good_services {
             let mut good = Self { phase: Phase::Deployed, ..self.clone() };
             good.open_entry(&self.services, &Provenance::default());
             good.close_entry(releases);
-            self.daily.deploys = good.daily.0.deploys;
+            self.daily.deploys = std::mem::take(&mut good.daily.deploys);
         }
     }
 
@@ -189,44 +246,38 @@ impl Project {
         }
         let mut project = self.clone();
         project.begin_history(&mut Releases::new());
-        project.daily.0.deploys
+        std::mem::take(&mut project.daily.deploys)
     }
 
     /// Notes how the last deploy has ended, and keeps its services if it was good.
     pub(super) fn close_entry(&mut self, releases: &mut Releases) {
-        let Self { daily, services, revision, phase, .. } = self;
-        let Some((entry, earlier)) =
-            daily.deploys.split_last_mut().filter(|(it, _)| it.revision == *revision)
-        else {
+        let Some((entry, earlier)) = self.daily.deploys.split_last_mut() else { return };
+        if entry.revision != self.revision {
             return;
+        }
+        entry.ended = Some(self.phase);
+        if self.phase != Phase::Deployed || self.services.is_empty() {
+            return;
+        }
+
+        let archives = self.services.iter().flat_map(|service| service.setup().archives());
+        entry.archives = Some(archives.map(|archive| archive.digest).collect());
+
+        let completed = self.services.iter().filter(|service| self.completed.contains(&service.version()));
+        let release = Release {
+            services: self.services.clone(),
+            completed: completed.map(|service| service.name.clone()).collect(),
+            patience: self.continuity.patience,
         };
-        entry.ended = Some(*phase);
-        if *phase != Phase::Deployed || services.is_empty() {
-            return;
-        }
-        entry.archives =
-            Some(services.iter().flat_map(|it| it.setup().archives()).map(|it| it.digest).collect());
-        let completed = services.iter().filter(|it| self.completed.contains(&it.version()));
-        let completed = completed.map(|service| service.name.clone()).collect();
-        let release = Release { services: services.clone(), completed, patience: self.continuity.patience };
-        let size = |release: &Release| codec::encode(release).map_or(0, |bytes| bytes.len());
-        let mut bytes = size(&release);
-        let mut older = std::mem::replace(releases, Releases::from([(entry.content, release)]));
-        older.remove(&entry.content);
-        for earlier in earlier.iter_mut().rev().filter(|it| it.archives.is_some()) {
-            let release = older.remove(&earlier.content).inspect(|release| bytes += size(release));
-            match release.filter(|_| releases.len() < RELEASES_MAX && bytes <= RELEASES_BYTES_MAX) {
-                Some(release) => drop(releases.insert(earlier.content, release)),
-                None => earlier.archives = None,
-            }
-        }
+        keep_release(releases, entry.content, release, earlier);
     }
 
-    /// A rollback must not run an old migration on new data.
+    /// Marks the services as done that were done in `release`. A rollback must not run an old
+    /// migration on new data.
     pub(super) fn count_as_completed(&mut self, release: &Release) {
-        let done =
-            self.services.iter().filter(|it| release.completed.contains(&it.name)).map(Service::version);
-        let done: Vec<u64> = done.filter(|version| !self.completed.contains(version)).collect();
-        self.completed.extend(done);
+        let done = self.services.iter().filter(|service| release.completed.contains(&service.name));
+        let mut versions: Vec<u64> = done.map(Service::version).collect();
+        versions.retain(|version| !self.completed.contains(version));
+        self.completed.extend(versions);
     }
 }

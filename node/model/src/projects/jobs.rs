@@ -21,14 +21,15 @@ impl Project {
 
     /// Whether some services depend on this one, and all of them can do without it.
     pub fn is_optional(&self, name: &str) -> bool {
-        let dependants = || self.services.iter().filter(|it| it.depends_on(name));
-        dependants().next().is_some() && dependants().all(|it| it.ties.optional.contains(name))
+        let mut dependants = self.services.iter().filter(|service| service.depends_on(name)).peekable();
+        dependants.peek().is_some() && dependants.all(|dependant| dependant.ties.optional.contains(name))
     }
 
-    /// Whether exit code 0 means that the service has done its work. A server has it too, if
+    /// Whether exit code 0 means that the service has done its work. A server exits with 0 too, if
     /// somebody stops it.
     pub(super) fn can_complete(&self, service: &Service) -> bool {
-        self.is_job(&service.name) || service.setup().restart != Restart::Always && !service.has_ports()
+        let is_server = service.setup().restart == Restart::Always || service.has_ports();
+        self.is_job(&service.name) || !is_server
     }
 
     /// Whether the version that should run has done its work, although none of `runs` has it.
@@ -39,70 +40,92 @@ impl Project {
             && current_run(self, service, runs).is_none()
     }
 
-    /// Whether a container has exited with code 0, also if its run was moved since.
+    /// Whether a container has exited with code 0. A move forgets the exit code and leaves the run
+    /// stopped, so then the record tells.
     pub fn is_completed(&self, run: &Kept, copy: &KeptCopy) -> bool {
-        let is_known = run.service().is_some_and(|setup| self.completed.contains(&setup.version));
-        copy.state == CopyState::Completed || run.stopped && is_known
+        let is_on_record = run.service_version().is_some_and(|version| self.completed.contains(&version));
+        copy.state == CopyState::Completed || (run.stopped && is_on_record)
     }
 
-    /// Must precede every change that can remove or replace runs.
+    /// Updates [`Self::completed`] from the runs. Must precede every change that can remove or
+    /// replace runs.
     pub(super) fn note_completed(&mut self, operations: &Operations) {
         if self.phase == Phase::Removed {
             return;
         }
+
         for run in operations.of_project(&self.name) {
-            let Some(version) = run.service().map(|setup| setup.version) else { continue };
+            let Some(version) = run.service_version() else { continue };
             let states = || run.wanted().map(|(_, copy)| &copy.state);
-            if states().any(|state| matches!(state, CopyState::Up { .. } | CopyState::Exited { .. })) {
+            let runs_or_has_failed =
+                states().any(|state| matches!(state, CopyState::Up { .. } | CopyState::Exited { .. }));
+            let have_all_completed = states().all(|state| *state == CopyState::Completed);
+            if runs_or_has_failed {
                 self.completed.retain(|known| *known != version);
-            } else if states().all(|it| *it == CopyState::Completed) && !self.completed.contains(&version) {
+            } else if have_all_completed && !self.completed.contains(&version) {
                 self.completed.push(version);
             }
         }
+
+        // The oldest versions that no service has any more go first.
         while self.completed.len() > COMPLETED_MAX {
-            let is_unused = |version: &u64| self.all_services().all(|it| it.version() != *version);
+            let is_unused = |version: &u64| self.all_services().all(|service| service.version() != *version);
             let oldest = self.completed.iter().position(is_unused).unwrap_or_default();
             self.completed.remove(oldest);
         }
     }
 
-    /// After a good deploy. A return to an earlier version is a change, so its job runs again.
+    /// Call it after a good deploy. A later return to an earlier version is a change, so that
+    /// version's job must run again.
     pub(super) fn forget_replaced_jobs(&mut self) {
         let Self { completed, services, .. } = self;
         completed.retain(|version| services.iter().any(|service| service.version() == *version));
     }
 
-    /// Begins a deploy. It starts again what has ended before it, and nothing that ends later. It
-    /// also ends the pauses after failed starts, so that it judges only its own attempts.
+    /// Marks the containers that have ended before a deploy. The deploy starts those again, and
+    /// none that ends later.
     pub(super) fn review_copies(&mut self, operations: &mut Operations) {
-        self.trials.retain(|_, trial| trial.kind != TrialKind::Ended);
-        let (mut ended, mut undone) = (Vec::new(), Vec::new());
+        let mut ended: Vec<CopyId> = Vec::new();
+        let mut undone_versions: Vec<u64> = Vec::new();
         for service in &self.services {
-            let Some(run) = current_run(self, service, operations.of_project(&self.name)) else {
-                // A restore has brought back an earlier job, and the data from before this one.
-                let is_restored =
-                    |run: &Kept| run.stopped && run.service().is_some_and(|it| it.service == service.name);
-                undone.extend(operations.of_project(&self.name).any(is_restored).then(|| service.version()));
-                continue;
-            };
-            for (index, copy) in run.wanted().filter(|(_, copy)| run.stopped || copy.state.has_exited()) {
-                let is_done = self.is_completed(run, copy) && self.can_complete(service);
-                ended.extend((!is_done).then_some(CopyId { run: run.run, copy: index as u32 }));
+            if let Some(run) = current_run(self, service, operations.of_project(&self.name)) {
+                ended.extend(self.copies_to_start_again(service, run));
+            } else if operations.of_project(&self.name).any(|run| run.stopped && run.is_of(&service.name)) {
+                // A restore has brought back an earlier job, and the data from before this version.
+                undone_versions.push(service.version());
             }
         }
-        self.completed.retain(|version| !undone.contains(version));
-        let trial = Trial { kind: TrialKind::Ended, is_hidden: false };
-        self.trials.extend(ended.into_iter().map(|copy| (copy, trial)));
+
+        self.completed.retain(|version| !undone_versions.contains(version));
+        self.trials.retain(|_, trial| trial.kind != TrialKind::Ended);
+        for copy in ended {
+            self.trials.insert(copy, Trial::visible(TrialKind::Ended));
+        }
+        // This ends the pauses after failed starts, so that the deploy judges only its own
+        // attempts.
         operations.forget_failures(&self.name, self.began);
     }
 
-    /// The project starts without its data, so all jobs must run again. Returns their copies.
+    /// The copies of a run that are stopped or have exited, without having done their work.
+    fn copies_to_start_again(&self, service: &Service, run: &Kept) -> Vec<CopyId> {
+        let is_due = |copy: &KeptCopy| {
+            let has_ended = run.stopped || copy.state.has_exited();
+            let is_done = self.is_completed(run, copy) && self.can_complete(service);
+            has_ended && !is_done
+        };
+        run.wanted().filter(|(_, copy)| is_due(copy)).map(|(index, _)| run.id_of_copy(index)).collect()
+    }
+
+    /// Lets all jobs run again, since the project starts without its data. Returns their completed
+    /// copies, which the caller must release.
     pub(super) fn forget_jobs(&mut self, operations: &Operations) -> Vec<CopyId> {
         self.completed.clear();
-        let copies = operations.of_project(&self.name).flat_map(|run| {
+
+        let mut copies = Vec::new();
+        for run in operations.of_project(&self.name) {
             let completed = run.wanted().filter(|(_, copy)| copy.state == CopyState::Completed);
-            completed.map(|(index, _)| CopyId { run: run.run, copy: index as u32 })
-        });
-        copies.collect()
+            copies.extend(completed.map(|(index, _)| run.id_of_copy(index)));
+        }
+        copies
     }
 }

@@ -16,8 +16,16 @@ pub(super) type Ports = BTreeSet<u16>;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Listened {
     pub version: u64,
-    /// Only routed and published ones.
+    /// Only the ports to which a route or a published port leads.
     pub ports: BTreeSet<u16>,
+}
+
+/// A published TCP port.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PortMapping {
+    /// `None`: the engine chooses the host's port.
+    on_host: Option<u16>,
+    in_container: u16,
 }
 
 impl Service {
@@ -40,34 +48,44 @@ impl Service {
         self.web.routes.iter().filter(|route| route.redirect.is_none()).map(|route| route.port).collect()
     }
 
-    /// `exposed`: the ports of its image.
+    /// The container's ports to which its routes lead. `exposed`: the ports of its image.
     pub(super) fn routed_ports(&self, exposed: &[u16]) -> Ports {
         self.route_ports().into_iter().filter_map(|port| port.or(exposed.first().copied())).collect()
     }
 
-    /// The host's port and the container's, for all that the proxies or the engine publish.
-    pub(super) fn port_mappings(&self) -> BTreeSet<(Option<u16>, u16)> {
-        let of_proxies = self.published.iter().map(|it| (Some(it.port), it.target));
-        let of_engine = self.container.ports.iter().filter(|it| it.protocol == Protocol::Tcp);
-        of_proxies.chain(of_engine.map(|it| (it.host_port, it.port))).collect()
+    /// All TCP ports that the proxies or the engine publish.
+    fn port_mappings(&self) -> BTreeSet<PortMapping> {
+        let mut mappings = BTreeSet::new();
+        for port in &self.published {
+            mappings.insert(PortMapping { on_host: Some(port.port), in_container: port.target });
+        }
+        for port in self.container.ports.iter().filter(|port| port.protocol == Protocol::Tcp) {
+            mappings.insert(PortMapping { on_host: port.host_port, in_container: port.port });
+        }
+        mappings
     }
 
-    /// The routed and the published ports.
+    /// The container's ports that are routed or published. `exposed`: the ports of its image.
     pub(super) fn client_ports(&self, exposed: &[u16]) -> Ports {
         let mut ports = self.routed_ports(exposed);
-        ports.extend(self.port_mappings().into_iter().map(|(_, target)| target));
+        ports.extend(self.port_mappings().into_iter().map(|mapping| mapping.in_container));
         ports
     }
 
-    /// The new targets of the published ports that `old` has led to a port which `was_open`.
+    /// The container's ports to which a host port leads now, if it led to another port in `old`,
+    /// and that one `was_open`. For `80:3000` that has become `80:8080`, it is 8080.
     pub(super) fn retargeted_ports(&self, old: &Self, was_open: impl Fn(u16) -> bool) -> Ports {
         let before = old.port_mappings();
-        let served: Ports =
-            before.iter().filter(|(_, target)| was_open(*target)).filter_map(|(host, _)| *host).collect();
-        let now = self.port_mappings();
-        let changed =
-            now.difference(&before).filter(|(host, _)| host.is_some_and(|host| served.contains(&host)));
-        changed.map(|(_, target)| *target).collect()
+        let working = before.iter().filter(|mapping| was_open(mapping.in_container));
+        let served_host_ports: Ports = working.filter_map(|mapping| mapping.on_host).collect();
+
+        let mut retargeted = Ports::new();
+        for mapping in self.port_mappings().difference(&before) {
+            if mapping.on_host.is_some_and(|port| served_host_ports.contains(&port)) {
+                retargeted.insert(mapping.in_container);
+            }
+        }
+        retargeted
     }
 
     /// Whether it leads clients of `old` to another port of its containers.

@@ -5,12 +5,24 @@
 //! group lets [`plan()`] compare the record with these runs, and proposes the [`Step`]s that it
 //! returns. So the next leader continues where the last one stopped.
 //!
+//! | Word | Meaning |
+//! |---|---|
+//! | record | a [`Project`]: what should run, where its data is, and how far its last deploy is |
+//! | version | a hash of all that makes a service's container |
+//! | run, copy | the containers of one version; one of them |
+//! | home | the host of all services that are not *spread* over the fleet |
+//! | pin | a volume or folder that exists on one host only |
+//! | trial | the time in which a container must pass the health gate |
+//! | data job | a backup, restore, move or failover, which the project's session carries out |
+//! | switch | the log entry in which a data job replaces the project's volumes |
+//!
 //! Invariant: a container with a [`Pin`] is only ever created on the node that has that data.
 
 mod automation;
 mod checks;
 mod command;
 mod daily;
+mod deploying;
 mod external_networks;
 mod history;
 mod jobs;
@@ -24,10 +36,12 @@ mod recorded_tests;
 mod removal;
 mod restoring;
 mod routes;
+mod runs;
 mod saved;
 mod scaling;
 mod schedule;
 mod service;
+mod snapshot;
 mod startup;
 mod steps;
 mod stores;
@@ -39,7 +53,7 @@ pub(crate) mod tests;
 mod web;
 
 pub(crate) use self::restoring::Switched;
-pub use self::restoring::{Continuity, Patience};
+pub use self::restoring::{Continuity, LostPeriod, Patience};
 pub use self::saved::SavedProject;
 pub use self::scaling::*;
 pub use self::startup::Startup;

@@ -1,7 +1,7 @@
 //! Projects that share a network. A bridge ends at its host, so they must have the same one.
 //!
-//! They may be in different groups, and know each other only from their routes. So one of them, the
-//! guide, chooses the host, and the others follow it.
+//! Such *companions* may be in different Raft groups, and know each other only from their routes.
+//! So one of them, the *guide*, chooses the host, and the others follow it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,6 +19,7 @@ const NUMBERED_MAX: u32 = 8;
 /// What keeps a project on its host, the strongest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Hold {
+    /// It has volumes or folders there.
     Data,
     /// It has constraints, or a release before 0.15.0 has deployed it.
     Settings,
@@ -28,9 +29,9 @@ pub enum Hold {
 /// Where a service is found. Since release 0.15.0.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Site {
-    /// See [`Service::names`].
+    /// For each network: the names that lead to the service's containers.
     pub names: BTreeMap<String, BTreeSet<String>>,
-    /// Those of its project.
+    /// Hold, home and standby are those of the service's project.
     pub hold: Hold,
     pub home: Option<NodeId>,
     pub standby: Option<NodeId>,
@@ -46,21 +47,26 @@ pub struct Neighbour {
     pub standby: Option<NodeId>,
 }
 
-/// Many projects, of which most have their networks to themselves.
+/// The projects of a fleet, with an index of their networks. Most share no network, and the index
+/// tells that without a search.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Neighbourhood {
-    /// By name.
+    /// Sorted by name.
     all: Arc<[Neighbour]>,
-    /// For each network, the places of its projects in `all`.
+    /// For each network, the indexes of its projects in `all`.
     users: BTreeMap<String, Vec<usize>>,
 }
 
 impl FromIterator<Neighbour> for Neighbourhood {
-    fn from_iter<I: IntoIterator<Item = Neighbour>>(all: I) -> Self {
-        let (mut all, mut users) = (Vec::from_iter(all), BTreeMap::<_, Vec<_>>::new());
+    fn from_iter<I: IntoIterator<Item = Neighbour>>(projects: I) -> Self {
+        let mut all = Vec::from_iter(projects);
         all.sort_by(|a, b| a.name.cmp(&b.name));
-        for (at, it) in all.iter().enumerate() {
-            it.networks.iter().for_each(|name| users.entry(name.clone()).or_default().push(at));
+
+        let mut users: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        for (index, project) in all.iter().enumerate() {
+            for network in &project.networks {
+                users.entry(network.clone()).or_default().push(index);
+            }
         }
         Self { all: all.into(), users }
     }
@@ -71,49 +77,64 @@ impl Neighbourhood {
         &self.all
     }
 
-    /// Whether no other project is on one of its networks.
+    /// Whether no other project is on a network of `own`.
     pub fn is_alone(&self, own: &Neighbour) -> bool {
         let mut users = own.networks.iter().filter_map(|name| self.users.get(name)).flatten();
-        users.all(|at| self.all[*at].name == own.name)
+        users.all(|index| self.all[*index].name == own.name)
     }
 }
 
 impl Service {
     /// The networks on which it has names. Docker's own networks know none.
     pub fn networks(&self) -> impl Iterator<Item = &String> {
-        self.setup().networks.iter().filter(|it| !it.aliases.is_empty()).map(|it| &it.network.name)
+        let named = self.setup().networks.iter().filter(|attachment| !attachment.aliases.is_empty());
+        named.map(|attachment| &attachment.network.name)
     }
 
-    /// By network: the names that lead to its containers, in lower case. `all`: its project's.
+    /// For each network: the names that lead to its containers, in lower case. `all`: the services
+    /// of its project.
     pub fn names(&self, all: &[Self]) -> BTreeMap<String, BTreeSet<String>> {
+        let everywhere = self.container_names(all);
+        let mut by_network = BTreeMap::new();
+        for attachment in self.setup().networks.iter().filter(|attachment| !attachment.aliases.is_empty()) {
+            let names = attachment.aliases.iter().chain(&everywhere).map(|name| name.to_lowercase());
+            by_network.insert(attachment.network.name.clone(), names.collect());
+        }
+        by_network
+    }
+
+    /// The names that it has on all its networks: its `hostname`, and those of single containers.
+    fn container_names(&self, all: &[Self]) -> Vec<String> {
         let count = match self.copies {
             Copies::Replicas(count @ ..=NUMBERED_MAX) if count == 1 || !self.is_spread(all) => count,
             _ => 0,
         };
-        let (name, setup) = (&self.container_name, self.setup());
-        let is_usual = *name == format!("{}-{}", setup.project, self.name);
-        let own = (1..=count).filter(|_| count > 1).map(|number| format!("{name}.{number}"));
-        let of_compose = (1..=count).filter(|_| is_usual).map(|number| format!("{name}-{number}"));
-        let host = self.container.more.option("hostname").map(str::to_owned);
-        let everywhere: Vec<String> = own.chain(of_compose).chain(host).collect();
-        let networks = setup.networks.iter().filter(|it| !it.aliases.is_empty());
-        networks
-            .map(|it| {
-                let names = it.aliases.iter().chain(&everywhere).map(|name| name.to_lowercase());
-                (it.network.name.clone(), names.collect())
-            })
-            .collect()
+        let name = &self.container_name;
+        let has_default_name = *name == format!("{}-{}", self.setup().project, self.name);
+
+        let mut names = Vec::new();
+        if count > 1 {
+            names.extend((1..=count).map(|number| format!("{name}.{number}")));
+        }
+        if has_default_name {
+            // Compose names its containers like this.
+            names.extend((1..=count).map(|number| format!("{name}-{number}")));
+        }
+        names.extend(self.container.more.option("hostname").map(str::to_owned));
+        names
     }
 }
 
 impl Project {
+    /// Whether a release before 0.15.0 has made its last deploy.
     pub(super) fn is_of_0_14(&self) -> bool {
         self.services.iter().all(|service| service.stays_home.is_none())
     }
 
     fn hold(&self) -> Hold {
-        let is_constrained =
-            |it: &Service| it.places != PlacementConstraints::default() && !it.is_spread(&self.services);
+        let is_constrained = |service: &Service| {
+            service.places != PlacementConstraints::default() && !service.is_spread(&self.services)
+        };
         if !self.pins().is_empty() {
             Hold::Data
         } else if self.is_of_0_14() || self.services.iter().any(is_constrained) {
@@ -123,26 +144,41 @@ impl Project {
         }
     }
 
-    /// The sites of its services, as a function: what they have in common is found once.
+    /// Returns a function from a service to its [`Site`], so that the project's hold is computed
+    /// only once.
     pub(super) fn sites(&self) -> impl Fn(&Service) -> Site {
-        let (hold, standby) = (self.hold(), self.standby.map(|it| it.node));
+        let hold = self.hold();
+        let standby = self.standby.map(|standby| standby.node);
         move |service| {
-            let home = self.home.filter(|_| service.copies != Copies::Global);
+            let home = if service.copies == Copies::Global { None } else { self.home };
             Site { names: service.names(&self.services), hold, home, standby }
         }
     }
 
-    /// `None`: it has no network on its host.
+    /// The project as others on its networks see it. `None`: no network ties it to a host.
     pub fn neighbour(&self) -> Option<Neighbour> {
-        let (networks, standby) = (Neighbour::networks_of(&self.services), self.standby.map(|it| it.node));
-        (!networks.is_empty()).then(|| Neighbour {
+        let networks = Neighbour::networks_of(&self.services);
+        if networks.is_empty() {
+            return None;
+        }
+        Some(Neighbour {
             name: self.name.to_string(),
             networks,
             hold: self.hold(),
             home: self.home,
-            standby,
+            standby: self.standby.map(|standby| standby.node),
         })
     }
+}
+
+/// The order in which companions become the guide: the least is the best. Their data can be on
+/// several hosts. Then a living host comes first, and the host of the ranking project next.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct GuideRank {
+    hold: Hold,
+    has_data_on_a_lost_host: bool,
+    has_data_elsewhere: bool,
+    name: String,
 }
 
 impl Neighbour {
@@ -150,61 +186,82 @@ impl Neighbour {
     pub fn networks_of(services: &[Service]) -> BTreeSet<String> {
         services
             .iter()
-            .filter(|it| it.copies != Copies::Global)
+            .filter(|service| service.copies != Copies::Global)
             .flat_map(Service::networks)
             .cloned()
             .collect()
     }
 
+    /// The project `name`, from the sites in its routes. `None`: no network ties it to a host.
     pub(super) fn of<'a>(name: &str, sites: impl Iterator<Item = &'a Site>) -> Option<Self> {
         let sites: Vec<&Site> = sites.filter(|site| site.home.is_some() && !site.names.is_empty()).collect();
-        let &&Site { hold, home, standby, .. } = sites.first()?;
-        let networks = sites.iter().flat_map(|site| site.names.keys()).cloned().collect();
-        Some(Self { name: name.to_owned(), networks, hold, home, standby })
+        let first = sites.first()?;
+        Some(Self {
+            name: name.to_owned(),
+            networks: sites.iter().flat_map(|site| site.names.keys()).cloned().collect(),
+            hold: first.hold,
+            home: first.home,
+            standby: first.standby,
+        })
     }
 
-    /// Those of `all` that share a network with it, directly or through others.
+    /// The projects of `all` that share a network with this one, directly or through others.
     pub fn companions<'a>(&self, all: &'a [Self]) -> Vec<&'a Self> {
         let mut networks: BTreeSet<&String> = self.networks.iter().collect();
-        let (mut found, mut left): (_, Vec<&Self>) =
-            (Vec::new(), all.iter().filter(|it| it.name != self.name && it.home.is_some()).collect());
+        let mut unreached: Vec<&Self> =
+            all.iter().filter(|other| other.name != self.name && other.home.is_some()).collect();
+        let mut companions = Vec::new();
+
+        // Each round finds the projects on the networks that are known so far, and adds theirs.
         loop {
-            let is_near = |it: &mut &Self| it.networks.iter().any(|name| networks.contains(name));
-            let near: Vec<&Self> = left.extract_if(.., is_near).collect();
-            if near.is_empty() {
-                return found;
+            let is_reached = |other: &mut &Self| other.networks.iter().any(|name| networks.contains(name));
+            let reached: Vec<&Self> = unreached.extract_if(.., is_reached).collect();
+            if reached.is_empty() {
+                return companions;
             }
-            networks.extend(near.iter().flat_map(|it| &it.networks));
-            found.extend(near);
+            networks.extend(reached.iter().flat_map(|other| &other.networks));
+            companions.extend(reached);
         }
     }
 
-    /// The companion that it follows. All rank each other alike, so no two follow each other.
+    /// The companion whose host this project follows. `None`: it chooses its host itself. All
+    /// companions rank each other alike, so no two follow each other.
     pub fn guide<'a>(&self, all: &'a [Self], is_lost: impl Fn(NodeId) -> bool) -> Option<&'a Self> {
-        // Data can be on several hosts. Then a living one comes first, and the present one next.
-        let rank = |it: &Self| {
-            let place = (it.home.is_some_and(&is_lost), it.home != self.home);
-            (it.hold, (it.hold == Hold::Data).then_some(place), it.name.clone())
+        let rank = |project: &Self| {
+            let has_data = project.hold == Hold::Data;
+            GuideRank {
+                hold: project.hold,
+                has_data_on_a_lost_host: has_data && project.home.is_some_and(&is_lost),
+                has_data_elsewhere: has_data && project.home != self.home,
+                name: project.name.clone(),
+            }
         };
-        let best = self.companions(all).into_iter().min_by_key(|it| rank(it))?;
-        (self.home.is_none() || rank(best) < rank(self)).then_some(best)
+
+        let best = self.companions(all).into_iter().min_by_key(|companion| rank(companion))?;
+        let follows = self.home.is_none() || rank(best) < rank(self);
+        follows.then_some(best)
     }
 
-    /// Sorts the hosts to which its data could move, if companions have data too: their hosts come
-    /// first, and then all in an order that each of them finds by itself.
+    /// Sorts the hosts to which this project's data could move, if companions have data too. Their
+    /// hosts come first, and the rest in an order that is the same for each companion.
     pub fn rank_hosts(&self, all: &[Self], hosts: &mut [NodeId]) {
-        let mut tied = self.companions(all);
-        tied.retain(|it| it.hold == Hold::Data);
-        if let Some(first) = tied.iter().map(|it| &it.name).min().map(|name| name.min(&self.name)) {
-            let is_empty = |node: &NodeId| tied.iter().all(|it| it.home != Some(*node));
-            hosts.sort_by_key(|node| (is_empty(node), lot(&[first.as_bytes(), &node.0.to_le_bytes()])));
-        }
+        let mut with_data = self.companions(all);
+        with_data.retain(|companion| companion.hold == Hold::Data);
+        let Some(first_companion) = with_data.iter().map(|companion| &companion.name).min() else { return };
+
+        // Each of these projects finds the same first name, and so draws the same lots.
+        let seed = first_companion.min(&self.name);
+        let lacks_companions =
+            |node: &NodeId| with_data.iter().all(|companion| companion.home != Some(*node));
+        hosts.sort_by_key(|node| (lacks_companions(node), lot(&[seed.as_bytes(), &node.0.to_le_bytes()])));
     }
 
-    /// The projects on other hosts that it shares a network with, each with that network.
+    /// The projects on other hosts that this one shares a network with, each with that network.
     pub fn apart<'a>(&'a self, all: &'a [Self]) -> impl Iterator<Item = (&'a Self, &'a String)> {
-        let others =
-            all.iter().filter(|it| it.name != self.name && self.home.is_some() && it.home != self.home);
-        others.filter_map(|it| Some((it, it.networks.intersection(&self.networks).next()?)))
+        let is_elsewhere = |other: &&Self| self.home.is_some() && other.home != self.home;
+        all.iter().filter(|other| other.name != self.name).filter(is_elsewhere).filter_map(|other| {
+            let shared_network = other.networks.intersection(&self.networks).next()?;
+            Some((other, shared_network))
+        })
     }
 }

@@ -20,7 +20,7 @@ pub use crate::sizes::{PINS_MAX, SERVICES_BYTES_MAX, SERVICES_MAX};
 pub const PROJECTS_MAX: usize = 256;
 /// Most containers of a service with `replicas`.
 pub const REPLICAS_MAX: u32 = 1_024;
-/// Most ports that one name is served on. Each is a socket on every host.
+/// Most ports on which other services reach one service by name. Each is a socket on every host.
 pub const EXPOSED_MAX: usize = 64;
 /// Most bytes of the output that is kept of a failed container.
 pub const OUTPUT_BYTES_MAX: usize = 4 << 10;
@@ -38,7 +38,7 @@ pub enum Phase {
     RolledBack,
     /// Some services have not become ready, and there was nothing better to return to.
     Incomplete,
-    /// The record only stays to tell where the data is.
+    /// `down` has removed the project. The record only stays to tell where the data is.
     Removed,
 }
 
@@ -73,8 +73,15 @@ impl TrialKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Trial {
     pub kind: TrialKind,
-    /// It gets no connections, because others serve.
+    /// The container gets no connections yet, because others serve.
     pub is_hidden: bool,
+}
+
+impl Trial {
+    /// The trial of a container that gets connections meanwhile.
+    pub(super) fn visible(kind: TrialKind) -> Self {
+        Self { kind, is_hidden: false }
+    }
 }
 
 /// A service that leaves a drained host without an overlap of old and new containers. The drain
@@ -83,7 +90,7 @@ pub struct Trial {
 pub struct Departure {
     pub service: String,
     pub from: NodeId,
-    /// The part that has started its container there.
+    /// The sub-operation that started the service's container on `from`.
     pub part: SubOperationId,
     pub since: LogTime,
 }
@@ -93,7 +100,8 @@ impl Departure {
         self.service == service && self.from == from
     }
 
-    /// Whether a copy of its service may have taken the place of the container that leaves.
+    /// Whether a copy of the same service may have taken the place of the container that leaves:
+    /// it is on another host, and did not run before the departure.
     pub(super) fn is_succeeded_by(&self, copy: &KeptCopy) -> bool {
         let is_older = matches!(copy.state, CopyState::Up { since, .. } if since < self.since);
         copy.node != self.from && !is_older
@@ -113,7 +121,7 @@ pub struct Failure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Standby {
     pub node: NodeId,
-    /// It has fetched what it could of the files and images.
+    /// The host has tried to fetch all files and images of the project.
     pub is_ready: bool,
 }
 
@@ -125,48 +133,52 @@ pub struct Project {
     pub origin: String,
     /// Counts the deploys, from 1.
     pub revision: u64,
-    /// Counts all changes of this record.
+    /// Counts all changes of this record. Steps that were planned for another count are refused.
     pub edits: u64,
     /// The wall clock of the last deploy. For people only.
     pub unix_ms: u64,
-    /// When the last deploy began, and when a step was last taken.
+    /// When the last deploy began.
     pub began: LogTime,
+    /// When a step was last taken.
     pub changed: LogTime,
     pub phase: Phase,
-    /// What should run, each after those that it needs.
+    /// What should run. Each service comes after the services that it needs.
     pub services: Vec<Service>,
-    /// What a failed deploy returns to.
+    /// The services of the last good deploy, to which a failed deploy returns.
     pub previous: Option<Vec<Service>>,
+    /// The containers that have yet to pass the health gate.
     pub trials: BTreeMap<CopyId, Trial>,
-    /// The nodes on which the last deploy has released containers. It ends when they are gone.
+    /// The nodes on which the last deploy has released containers. It ends when those are gone.
     pub vacated: BTreeSet<NodeId>,
     /// The first failure of the last deploy.
     pub failure: Option<Failure>,
-    /// The services for which the last deploy waits no longer.
+    /// The services that have failed without a rollback. The last deploy no longer waits for them.
     pub unready: BTreeSet<String>,
+    /// The data outside named volumes.
     pub stores: Added<Stores, 2>,
     /// The versions that have exited with code 0, oldest first. Since release 0.15.0.
     pub completed: Added<Vec<u64>, 4>,
     pub continuity: Added<Continuity, 5>,
     /// The label of the user who has first deployed it; empty for root. Since release 0.17.0.
     pub owner: Added<String, 6>,
-    /// Since release 0.18.0.
+    /// History, stopped services, hooks, jobs and automatic deploys. Since release 0.18.0.
     pub daily: Added<Daily, 7>,
-    /// Since release 0.19.0.
+    /// Since release 0.19.0, like `scaled`.
     pub canaries: Added<super::Canaries, 8>,
     pub scaled: Added<super::ScaledServices, 9>,
-    /// `None`: no job has switched its volumes. Since release 0.26.0.
+    /// `None`: no restore, move or failover has replaced its volumes. Since release 0.26.0.
     pub startup: Added<Option<super::Startup>, 21>,
-    /// By service. Since release 0.26.0.
+    /// For each service: the ports on which it has listened. Since release 0.26.0.
     pub listened: Added<BTreeMap<String, Listened>, 20>,
-    /// Since release 0.26.0.
+    /// Which hosts have the absolute paths that the services need. Since release 0.26.0.
     pub survey: Added<super::HostSurvey, 14>,
     /// At most one for each service and drained host. Since release 0.26.0.
     pub departures: Added<Vec<Departure>, 27>,
-    /// Since release 0.29.0.
+    /// What `down` has left. Since release 0.29.0.
     pub removal: Added<Box<super::Removal>, 36>,
     /// Why the group has refused the last step.
     pub refusal: Option<String>,
+    /// The host of all services that are not spread.
     pub home: Option<NodeId>,
     pub standby: Option<Standby>,
     /// Where the data is that any version of the project has used.
@@ -219,9 +231,16 @@ impl Project {
         }
     }
 
-    /// Whether none of its services may run twice, not even for a moment.
+    /// Whether the project has `failover: manual`. None of its services may then run on two hosts,
+    /// not even for a moment.
     pub fn is_exclusive(&self) -> bool {
         self.continuity.patience == super::Patience::Endless
+    }
+
+    pub(super) fn mark_standby_unready(&mut self) {
+        if let Some(standby) = &mut self.standby {
+            standby.is_ready = false;
+        }
     }
 
     pub(super) fn has_departure(&self, service: &str, from: NodeId) -> bool {
@@ -246,9 +265,9 @@ impl Project {
         self.previous.iter().flatten().find(|service| service.name == name)
     }
 
-    /// Whether a whole namespace answers for one of its services.
+    /// Whether the fleet's cache answers in place of one of the services.
     pub fn has_cache(&self) -> bool {
-        self.services.iter().any(|it| it.cache.is_some())
+        self.services.iter().any(|service| service.cache.is_some())
     }
 
     /// The services that should run, and then those that a rollback would need.
@@ -267,79 +286,126 @@ impl Project {
         self.services.iter().flat_map(|service| self.data_of(service)).collect()
     }
 
-    /// The services of which only other versions run, between deploys.
+    /// The services of which only other versions run, although the last deploy has succeeded.
     pub fn outdated_services(&self, runs: &[&Kept]) -> Vec<&str> {
         longshore_core::mutant!("fail-over-to-an-old-deploy" => return Default::default());
-        let is_outdated = |service: &&Service| {
-            let mut own = runs
-                .iter()
-                .filter_map(|run| run.service())
-                .filter(|it| it.service == service.name)
-                .peekable();
-            own.peek().is_some()
-                && own.all(|it| it.version != service.version())
+        if self.phase != Phase::Deployed {
+            return Vec::new();
+        }
+
+        let mut outdated = Vec::new();
+        for service in &self.services {
+            let should_run = !service.is_on_demand()
                 && !self.is_job(&service.name)
-        };
-        let settled = self.services.iter().filter(|_| self.phase == Phase::Deployed);
-        let settled = settled.filter(|it| !it.is_on_demand() && !self.is_stopped(it, runs.iter().copied()));
-        settled.filter(is_outdated).map(|service| service.name.as_str()).collect()
+                && !self.is_stopped(service, runs.iter().copied());
+            let own_runs = runs.iter().filter(|run| run.is_of(&service.name));
+            let versions = Vec::from_iter(own_runs.filter_map(|run| run.service_version()));
+            if should_run && !versions.is_empty() && !versions.contains(&service.version()) {
+                outdated.push(service.name.as_str());
+            }
+        }
+        outdated
     }
 
-    /// The services that have fewer containers than they should, between deploys. One that was
-    /// stopped is as its user wants it, and the wait for a volume is a problem of its own.
+    /// The services that have fewer containers than they should. Empty during a deploy.
     pub fn short_services(&self, operations: &Operations, is_alive: impl Fn(NodeId) -> bool) -> Vec<&str> {
-        let is_short = |service: &&Service| {
-            let of_service = |run: &&Kept| run.service().is_some_and(|setup| setup.service == service.name);
-            let is_unproven = |copy: &KeptCopy| {
-                self.departures.iter().any(|it| it.service == service.name && it.is_succeeded_by(copy))
+        if self.phase.is_rolling() {
+            return Vec::new();
+        }
+
+        let mut short = Vec::new();
+        for service in &self.services {
+            let is_stopping = self.daily.stopping.contains(&service.name);
+            if is_stopping || self.has_completed(service, operations.of_project(&self.name)) {
+                continue;
+            }
+
+            let wanted = match service.copies {
+                Copies::Replicas(count) => count as usize,
+                Copies::Global => 1,
             };
-            let counts = |run: &Kept, copy: &KeptCopy| match copy.state {
-                CopyState::Up { .. } if !run.stopped && is_unproven(copy) => false,
-                CopyState::Up { .. } => run.stopped || is_alive(copy.node) || !run.volumes().is_empty(),
-                _ => run.stopped && !run.is_shelved() || copy.state == CopyState::Completed,
-            };
-            let runs = operations.of_project(&self.name).filter(of_service);
-            let there: usize =
-                runs.map(|run| run.wanted().filter(|(_, copy)| counts(run, copy)).count()).sum();
-            there < if let Copies::Replicas(wanted) = service.copies { wanted as usize } else { 1 }
-        };
-        let settled = self
-            .services
-            .iter()
-            .filter(|it| !self.phase.is_rolling() && !self.daily.stopping.contains(&it.name));
-        let has_work = |it: &&Service| !self.has_completed(it, operations.of_project(&self.name));
-        settled.filter(has_work).filter(is_short).map(|service| service.name.as_str()).collect()
+            let mut present = 0;
+            for run in operations.of_project(&self.name).filter(|run| run.is_of(&service.name)) {
+                let copies = run.wanted().map(|(_, copy)| copy);
+                present +=
+                    copies.filter(|copy| self.counts_as_present(service, run, copy, &is_alive)).count();
+            }
+            if present < wanted {
+                short.push(service.name.as_str());
+            }
+        }
+        short
+    }
+
+    /// Whether a copy counts towards the containers that its service should have.
+    fn counts_as_present(
+        &self,
+        service: &Service,
+        run: &Kept,
+        copy: &KeptCopy,
+        is_alive: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        match copy.state {
+            // A stopped container is as its user wants it.
+            CopyState::Up { .. } if run.stopped => true,
+            CopyState::Up { .. } if self.is_awaited_by_a_drain(service, copy) => false,
+            // The wait for the host of a volume is reported as a problem of its own.
+            CopyState::Up { .. } => is_alive(copy.node) || run.uses_volumes(),
+            CopyState::Completed => true,
+            _ => run.stopped && !run.is_shelved(),
+        }
+    }
+
+    /// Whether a copy may have replaced a container on a drained host, and the drain still waits
+    /// for it to pass the health gate.
+    pub(super) fn is_awaited_by_a_drain(&self, service: &Service, copy: &KeptCopy) -> bool {
+        let mut departures = self.departures.iter();
+        departures.any(|departure| departure.service == service.name && departure.is_succeeded_by(copy))
     }
 
     /// Whether a deploy has started no container for [`STUCK_AFTER_MS`], and does not wait for a
-    /// hook or a canary. Jobs and automatic deploys wait for it meanwhile.
+    /// hook or a canary. Jobs and automatic deploys wait for such a deploy.
     pub fn is_stuck(&self, operations: &Operations, now: LogTime) -> bool {
-        let has_hook = self.daily.one_offs.open().any(|it| it.is_hook() && it.launch.is_some());
-        if !self.phase.is_rolling() || has_hook {
+        if !self.phase.is_rolling() || self.daily.one_offs.has_launched_hook() {
             return false;
         }
-        let copies = operations.of_project(&self.name).flat_map(|run| &run.copies);
-        let starts = copies
-            .filter_map(|it| if let CopyState::Up { since, .. } = it.state { Some(since.0) } else { None });
-        let hooks = self.daily.hooks.values().map(|it| it.at.0);
-        let canaries = self.canaries.iter().filter_map(|(name, canary)| {
-            Some(canary.since.0 + self.service(name)?.web.canary.as_ref()?.each_ms)
-        });
-        now.0 > starts.chain(hooks).chain(canaries).fold(self.began.0, u64::max) + STUCK_AFTER_MS
+        now.0 > self.last_progress_ms(operations) + STUCK_AFTER_MS
+    }
+
+    /// The log time of the deploy's last progress. For a canary, that is the end of its step.
+    fn last_progress_ms(&self, operations: &Operations) -> u64 {
+        let mut last_ms = self.began.0;
+        for copy in operations.of_project(&self.name).flat_map(|run| &run.copies) {
+            if let CopyState::Up { since, .. } = copy.state {
+                last_ms = last_ms.max(since.0);
+            }
+        }
+        for hook in self.daily.hooks.values() {
+            last_ms = last_ms.max(hook.at.0);
+        }
+        for (name, canary) in self.canaries.iter() {
+            if let Some(rules) = self.service(name).and_then(|service| service.web.canary.as_ref()) {
+                last_ms = last_ms.max(canary.since.0 + rules.each_ms);
+            }
+        }
+        last_ms
     }
 
     /// The services with the present values of the fleet's secrets. `None`: the last deploy has
-    /// tried all of them, or has not ended.
+    /// tried these values already, or has not ended.
     pub fn with_new_secrets(&self, secrets: &Secrets) -> Option<Vec<Service>> {
-        let used = self.services.iter().flat_map(|service| &service.setup().secrets);
-        let mut records = used.filter(|it| it.is_external).filter_map(|it| secrets.get(&it.name));
-        if self.phase.is_rolling() || !records.any(|record| record.revision > self.secrets_revision) {
+        let mounts = self.services.iter().flat_map(|service| &service.setup().secrets);
+        let mut used = mounts.filter(|mount| mount.is_external).filter_map(|mount| secrets.get(&mount.name));
+        if self.phase.is_rolling() || !used.any(|secret| secret.revision > self.secrets_revision) {
             return None;
         }
+
         let mut services = self.services.clone();
         let setups = services.iter_mut().filter_map(|service| service.container.service.as_deref_mut());
         for mount in setups.flat_map(|setup| &mut setup.secrets).filter(|mount| mount.is_external) {
-            secrets.get(&mount.name).into_iter().for_each(|record| mount.sealed.clone_from(&record.sealed));
+            if let Some(secret) = secrets.get(&mount.name) {
+                mount.sealed.clone_from(&secret.sealed);
+            }
         }
         set_versions(&mut services);
         Some(services)

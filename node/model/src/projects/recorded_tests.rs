@@ -325,7 +325,7 @@ fn projects_are_encoded_as_recorded() {
         patience,
         begun: LogTime(734),
         completed_at,
-        lost_between: Some((LogTime(735), LogTime(736))),
+        lost_between: Some(LostPeriod { point_taken: LogTime(735), switched: LogTime(736) }),
     };
     records
         .check_stored(vec![("project.continuity", Project { continuity: continuity.into(), ..project() })]);

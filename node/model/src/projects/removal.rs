@@ -16,10 +16,10 @@ use crate::container::{Spot, folder_volume, volume_folder, written_path};
 use crate::operations::{Operations, RunPlan, SessionId};
 use crate::sessions::{Parting, Retained, Session, SessionInfo, is_external, rename_volume, unkept_run};
 
-/// A part of the record of a removed project with data.
+/// What the record of a project with data remembers after `down`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Removal {
-    /// Without services if an earlier release has removed the project.
+    /// The project before `down`. It has no services if a release before 0.29.0 has removed it.
     pub project: SavedProject,
     /// The wall clock of its last deploy.
     pub deployed_ms: u64,
@@ -91,7 +91,9 @@ impl Project {
     pub fn data_items(&self, session: &Session) -> Vec<DataItem> {
         let services = self.last_services();
         let used: BTreeSet<Pin> = services.iter().flat_map(Service::pins).collect();
-        let item = |(pin, node): (&Pin, &NodeId)| {
+
+        let mut items = Vec::new();
+        for (pin, node) in &self.data {
             let is_used = used.contains(pin);
             let (given, kind) = match pin {
                 Pin::Folder(path) if path.starts_with('/') => (path.clone(), DataKind::HostPath),
@@ -100,43 +102,59 @@ impl Project {
                 }
                 Pin::Volume(name) => (name.clone(), self.kind_of_volume(name, &services, is_used)),
             };
-            DataItem { node: *node, on_engine: session.engine_name(&given).to_owned(), given, kind, is_used }
-        };
-        self.data.iter().map(item).collect()
+            let on_engine = session.engine_name(&given).to_owned();
+            items.push(DataItem { node: *node, given, on_engine, kind, is_used });
+        }
+        items
     }
 
+    /// `is_used`: one of `services` mounts the volume.
     fn kind_of_volume(&self, name: &str, services: &[Service], is_used: bool) -> DataKind {
         if services.iter().any(|service| is_external(&service.container, name)) {
             return DataKind::External;
         }
+
         // A user may mount a former anonymous volume by its name.
-        let is_store = services.iter().flat_map(|it| &it.setup().data.stores).any(|it| it.volume == name);
+        let mut stores = services.iter().flat_map(|service| &service.setup().data.stores);
+        if is_used && !stores.any(|store| store.volume == name) {
+            return DataKind::Volume;
+        }
+
         match self.stores.written.iter().find(|(_, volume)| *volume == name) {
-            Some(((service, Spot::Volume(target)), _)) if is_store || !is_used => {
+            Some(((service, Spot::Volume(target)), _)) => {
                 DataKind::Anonymous { service: service.clone(), target: target.clone() }
             }
             _ => DataKind::Volume,
         }
     }
 
-    /// Whether this project counts on a volume that `owner` has retained, as after it has taken the
-    /// name. One that a job has left half filled only has the same name.
+    /// Whether this project's data is in a volume that the session `owner` has retained, as after
+    /// the project has taken the volume's name.
     pub fn has_taken(&self, owner: &Session, retained: &Retained) -> bool {
-        let is_own = self.name == owner.name;
-        let is_replaced = is_own && owner.engine_name(&retained.volume) != retained.volume;
-        let is_foreign_folder = !is_own && volume_folder(&retained.volume).is_some();
-        let is_there = self.data.get(&Pin::of_volume(&retained.volume)) == Some(&retained.node);
-        is_there && !is_replaced && !is_foreign_folder && !owner.has_abandoned(retained)
+        let volume = &retained.volume;
+        if self.data.get(&Pin::of_volume(volume)) != Some(&retained.node) {
+            return false;
+        }
+
+        let is_another_volume = if self.name == owner.name {
+            // A restore has given the project another volume in its place.
+            owner.engine_name(volume) != volume.as_str()
+        } else {
+            // Two projects can have a folder with the same relative path.
+            volume_folder(volume).is_some()
+        };
+        // A volume that a job has left half filled only has the same name.
+        !is_another_volume && !owner.has_abandoned(retained)
     }
 
     /// Whether its compose file has this volume, or its data on `node` is in it.
     pub fn claims(&self, volume: &str, node: NodeId) -> bool {
-        let names_it = |service: &Service| {
+        let names_volume = |service: &Service| {
             is_external(&service.container, volume)
-                || service.setup().loose_volumes.iter().any(|it| it == volume)
+                || service.setup().loose_volumes.iter().any(|loose| loose == volume)
         };
         self.data.get(&Pin::Volume(volume.to_owned())) == Some(&node)
-            || self.last_services().iter().any(names_it)
+            || self.last_services().iter().any(names_volume)
     }
 
     /// The host with the data that the removed services have used, if a point of it can be taken.
@@ -159,34 +177,39 @@ impl Project {
         // A user may have stopped the services only to remove them.
         project.daily.stopping.clear();
 
+        // A point is made of runs, and `down` has removed them. These only stand in for them.
+        let is_at_home = |volume: &str| self.data.get(&Pin::of_volume(volume)) == Some(&home);
         let has_data = |service: &&Service| {
-            let volumes = service.container.named_volumes();
-            !volumes.is_empty() && volumes.iter().all(|it| self.data.get(&Pin::of_volume(it)) == Some(&home))
+            service.uses_volumes() && service.container.named_volumes().into_iter().all(is_at_home)
         };
-        let run = |(service, position): (&Service, u32)| {
+        let mut runs = Vec::new();
+        for (position, service) in (0..).zip(project.services.iter().filter(has_data)) {
             let mut container = service.container.clone();
             for (given, on_engine) in &info.session.volumes {
                 rename_volume(&mut container, given, on_engine);
             }
             let mut plan = RunPlan::stopped(&service.container_name, container, service.places.clone());
             plan.stopped = !service.has_replicas() || saved.completed.contains_key(&service.name);
-            unkept_run(&info.session, plan, home, position)
-        };
-        let runs = project.services.iter().filter(has_data).zip(0..).map(run).collect();
+            runs.push(unkept_run(&info.session, plan, home, position));
+        }
         Some((project, SessionInfo { runs, ..info.clone() }))
     }
 
-    /// What its removal keeps.
+    /// What the record should remember if the project is removed now.
     pub(super) fn removal_of(&self, operations: &Operations) -> Removal {
+        if self.data.is_empty() {
+            return Removal::default();
+        }
+
         let runs = Vec::from_iter(operations.of_project(&self.name));
         match SavedProject::of(self, &runs) {
-            _ if self.data.is_empty() => Removal::default(),
             Some(project) => Removal { project, deployed_ms: self.unix_ms, ..Removal::default() },
+            // A second `down` keeps what the first one has saved.
             None => (**self.removal).clone(),
         }
     }
 
-    /// Forgets the data that was deleted.
+    /// Forgets the data that was deleted. `kept`: the rest, by the names that users gave it.
     fn keep_only(&mut self, kept: &[String]) {
         let pins = BTreeSet::from_iter(kept.iter().map(|given| Pin::of_volume(given)));
         self.data.retain(|pin, _| pins.contains(pin));
@@ -194,10 +217,13 @@ impl Project {
         self.removal.is_partly_deleted = true;
     }
 
-    /// From here on it is like a project that was taken over on `node`, and removed again.
+    /// Notes that Compose has got these volumes on `node`. From here on the record is that of a
+    /// project which was taken over on `node`, and removed again.
     fn follow_hand_back(&mut self, node: NodeId, volumes: &[String]) {
-        let items = self.data_items(&Session::named(self.name.clone()));
-        for DataItem { given, kind, .. } in items.into_iter().filter(|it| volumes.contains(&it.given)) {
+        let mut items = self.data_items(&Session::named(self.name.clone()));
+        items.retain(|item| volumes.contains(&item.given));
+
+        for DataItem { given, kind, .. } in items {
             if matches!(kind, DataKind::Anonymous { .. }) {
                 // Compose may give its container another one, which a take-over must then prefer.
                 self.data.remove(&Pin::of_volume(&given));
@@ -205,7 +231,9 @@ impl Project {
                 continue;
             }
             self.data.insert(Pin::of_volume(&given), node);
-            self.stores.began_in_place.extend(volume_folder(&given).map(|(_, path)| path.to_owned()));
+            if let Some((_, path)) = volume_folder(&given) {
+                self.stores.began_in_place.insert(path.to_owned());
+            }
         }
         self.home = Some(node);
         self.removal.is_handed_back = true;
@@ -213,8 +241,10 @@ impl Project {
 }
 
 impl Projects {
-    /// `removed`: [`Project::began`] as the proposer has seen it. A later project of the same name
-    /// has another one.
+    /// Notes that the data of a removed project was deleted, or handed back to Compose.
+    ///
+    /// `removed` is [`Project::began`] as the proposer has seen it. A later project of the same
+    /// name has another time, so the command cannot reach its data.
     pub(super) fn give_up_data(
         &mut self,
         around: &Surroundings<'_>,
@@ -222,19 +252,22 @@ impl Projects {
         removed: LogTime,
         parting: &Parting,
     ) -> ProjectReply {
-        let project = self.get_mut(name).ok_or(ProjectError::Unknown)?;
+        let project = self.known_mut(name)?;
         if !project.is_down() || project.began != removed {
             return Err(ProjectError::Outdated);
         }
-        if around.sessions.get(name).is_some_and(|session| session.job.is_some()) {
+        if around.data_job(name).is_some() {
             return Err(ProjectError::Busy);
         }
+
         project.edits += 1;
         let revision = project.revision;
         match parting {
             Parting::Begin { .. } => {}
             Parting::HandedBack { node, volumes, .. } => project.follow_hand_back(*node, volumes),
-            Parting::Deleted { kept, .. } if kept.is_empty() => drop(self.records.remove(name)),
+            Parting::Deleted { kept, .. } if kept.is_empty() => {
+                self.records.remove(name);
+            }
             Parting::Deleted { kept, .. } => project.keep_only(kept),
         }
         Ok(revision)

@@ -1,4 +1,4 @@
-//! Keeps a project and its session one application. Since release 0.16.0.
+//! Keeps a project's record in step with restores, moves and failovers. Since release 0.16.0.
 //!
 //! The project's record says what runs; a job of the session brings data, with the runs that had
 //! it. The entry of the log that switches these runs also settles which of the two counts:
@@ -15,7 +15,7 @@ use longshore_core::machine::LogTime;
 use super::record::{Phase, Project};
 use super::service::{Pin, Service};
 use crate::container::folder_volume;
-use crate::operations::{Kept, OperationId, Operations, UpkeepChange};
+use crate::operations::{Kept, Occasion, OperationId, Operations, UpkeepChange};
 use crate::sessions::{Session, generation_name, rename_volume};
 
 /// When a project without data leaves a host that does not respond.
@@ -30,16 +30,30 @@ pub enum Patience {
     Endless,
 }
 
-/// A part of a project's record.
+/// The part of a project's record that failovers and restores need.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Continuity {
     pub patience: Patience,
-    /// When a user has last let it begin anew. Hosts do not miss volumes from before then.
+    /// When a user has last let the project begin without its data. Hosts do not report volumes
+    /// from before then as missing.
     pub begun: LogTime,
     /// When each of [`Project::completed`] was noted.
     pub completed_at: BTreeMap<u64, LogTime>,
-    /// Until the job of a failover has ended: the times of its point and of its switch.
-    pub lost_between: Option<(LogTime, LogTime)>,
+    /// Set by the switch of a failover, until the deploys of that period are resumed.
+    pub lost_between: Option<LostPeriod>,
+}
+
+/// The time whose work a failover has lost: from its recovery point to its switch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct LostPeriod {
+    pub point_taken: LogTime,
+    pub switched: LogTime,
+}
+
+impl LostPeriod {
+    fn contains(self, time: LogTime) -> bool {
+        self.point_taken < time && time <= self.switched
+    }
 }
 
 /// What a job has switched to.
@@ -53,128 +67,167 @@ pub(crate) enum Switched {
     Restored,
 }
 
-/// The services as these runs have them.
+/// The services, each with the container of its restored run if that has another version.
 pub(super) fn as_restored<'a>(
     services: &[Service],
     runs: impl Iterator<Item = &'a Kept> + Clone,
     session: &Session,
 ) -> Vec<Service> {
-    let restore = |service: &Service| {
-        let own =
-            || runs.clone().filter(|run| run.service().is_some_and(|setup| setup.service == service.name));
-        let is_current = own().filter_map(Kept::service).any(|setup| setup.version == service.version());
-        let Some(run) = own().last().filter(|_| !is_current && !service.is_on_demand()) else {
-            return service.clone();
-        };
-        let mut container = run.spec.container.clone();
-        run.volumes()
-            .into_iter()
-            .for_each(|name| rename_volume(&mut container, name, session.given_name(name)));
-        Service { container, ..service.clone() }
-    };
-    services.iter().map(restore).collect()
+    let mut restored = services.to_vec();
+    for service in restored.iter_mut().filter(|service| !service.is_on_demand()) {
+        let own_runs = Vec::from_iter(runs.clone().filter(|run| run.is_of(&service.name)));
+        let Some(newest) = own_runs.last() else { continue };
+        if own_runs.iter().any(|run| run.service_version() == Some(service.version())) {
+            continue;
+        }
+
+        // A run names its volumes as the engine does, a service as its user does.
+        service.container = newest.spec.container.clone();
+        for on_engine in newest.volumes() {
+            rename_volume(&mut service.container, on_engine, session.given_name(on_engine));
+        }
+    }
+    restored
 }
 
 impl Project {
-    /// Follows the switch of a job. `id`: its place in the log.
+    /// Updates the record after a job has switched the project's volumes.
     pub(crate) fn follow_switch(
         &mut self,
         switched: Switched,
-        (operations, session): (&mut Operations, &mut Session),
-        (id, now, unix_ms): (OperationId, LogTime, u64),
+        operations: &mut Operations,
+        session: &mut Session,
+        occasion: Occasion,
         level: FormatLevel,
     ) {
-        // The plan would never start them, and the job would wait for that.
-        let is_stray =
-            |run: &&Kept| run.service().is_some_and(|setup| self.service(&setup.service).is_none());
-        let strays: Vec<OperationId> =
-            operations.stateful(&self.name).filter(is_stray).map(|run| run.run).collect();
-        for run in strays {
-            operations.change_upkeep(run, UpkeepChange::Stop, now, unix_ms).expect("the run is kept");
-        }
-        self.place_later_volumes(switched, (operations, session), id, level);
+        self.stop_runs_without_service(operations, occasion);
+        self.place_later_volumes(switched, operations, session, occasion.id, level);
         self.edits += 1;
+
         self.continuity.lost_between = match switched {
-            Switched::FailedOver(taken) => Some((taken, now)),
+            Switched::FailedOver(point_taken) => Some(LostPeriod { point_taken, switched: occasion.now }),
             Switched::Moved | Switched::Restored => None,
         };
         // Since release 0.26.0 a restore has begun a deploy by now.
         if switched == Switched::Restored && !self.phase.is_rolling() {
-            self.take_restored_services(operations, session, unix_ms);
+            self.take_restored_services(operations, session, occasion.unix_ms);
         }
     }
 
+    /// Stops the restored runs of services that the project no longer has. The planner would never
+    /// start them, and the job would wait for that.
+    fn stop_runs_without_service(&self, operations: &mut Operations, occasion: Occasion) {
+        let Occasion { now, unix_ms, .. } = occasion;
+        let is_stray =
+            |run: &&Kept| run.service().is_some_and(|setup| self.service(&setup.service).is_none());
+        let strays = Vec::from_iter(operations.stateful(&self.name).filter(is_stray).map(|run| run.run));
+        for run in strays {
+            operations.change_upkeep(run, UpkeepChange::Stop, now, unix_ms).expect("the run is kept");
+        }
+    }
+
+    /// Makes the versions of the restored runs the goal, as a new revision without a deploy.
     fn take_restored_services(&mut self, operations: &Operations, session: &Session, unix_ms: u64) {
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
         let restored = as_restored(&self.services, runs.iter().copied(), session);
         if restored != self.services {
-            self.previous.iter_mut().for_each(|previous| previous.clone_from(&restored));
-            (self.services, self.revision, self.unix_ms) = (restored, self.revision + 1, unix_ms);
+            if let Some(previous) = &mut self.previous {
+                previous.clone_from(&restored);
+            }
+            self.services = restored;
+            self.revision += 1;
+            self.unix_ms = unix_ms;
         }
         self.forget_other_hooks();
     }
 
-    /// Deals with the volumes that the services have, and the point had not. They never expire
-    /// while they are needed. On another host they begin empty, as they were at the point's time.
+    /// Deals with the volumes that the services have, but the recovery point had not.
     fn place_later_volumes(
         &mut self,
         switched: Switched,
-        (operations, session): (&Operations, &mut Session),
+        operations: &Operations,
+        session: &mut Session,
         id: OperationId,
         level: FormatLevel,
     ) {
         let restored: BTreeSet<&str> = operations.stateful(&self.name).flat_map(Kept::volumes).collect();
         for (pin, node) in self.pins() {
-            let given = &match &pin {
+            let given = match &pin {
                 Pin::Volume(name) => name.clone(),
                 Pin::Folder(path) if self.is_starting() && !path.starts_with('/') => {
                     folder_volume(self.name.as_str(), path)
                 }
                 Pin::Folder(_) => continue,
             };
-            let name = session.volumes.get(given).unwrap_or(given).clone();
-            if restored.contains(&*name) {
+            let on_engine = session.engine_name(&given).to_owned();
+            if restored.contains(on_engine.as_str()) {
                 continue;
             }
+
             if Some(node) == session.home {
-                session.retained.retain(|old| (old.node, &old.volume) != (node, &name));
+                // The project still uses this volume, so it must not expire with the replaced ones.
+                session.retained.retain(|old| old.node != node || old.volume != on_engine);
             } else if switched != Switched::Moved {
-                // The new host may have an old volume of that name.
-                let fresh = generation_name(given, session.switches + 1, id, level);
-                session.volumes.insert(given.clone(), fresh);
+                // On another host the volume begins empty, as it was at the point's time. It gets a
+                // new name, since that host may have an old volume with the present one.
+                let fresh = generation_name(&given, session.switches + 1, id, level);
+                session.volumes.insert(given, fresh);
                 self.data.remove(&pin);
             }
         }
     }
 
-    /// Goes on with the last deploy after a failover, if its point was from before that.
+    /// Repeats the last deploy after a failover, if the recovery point was taken before that deploy
+    /// had done all its work.
     pub(crate) fn resume_deploy(&mut self, operations: &mut Operations, session: &Session, now: LogTime) {
         let may_replace_runs = self.is_starting() || session.job.is_none();
-        let Some((taken, switched)) = self.continuity.lost_between.take_if(|_| may_replace_runs) else {
+        if !may_replace_runs {
             return;
-        };
+        }
+        let Some(lost) = self.continuity.lost_between.take() else { return };
         longshore_core::mutant!("fail-over-to-an-old-deploy" => return);
-        let is_lost = |at: &LogTime| taken < *at && *at <= switched;
-        let is_undone = |version: &u64| self.continuity.completed_at.get(version).is_some_and(is_lost);
-        let undone: Vec<u64> = self.services.iter().map(Service::version).filter(is_undone).collect();
+
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
         let restored = as_restored(&self.services, runs.iter().copied(), session);
-        // The data of the point has not seen these migrations.
-        let lost_hooks =
-            self.daily.hooks.values_mut().filter(|it| is_lost(&it.at)).map(std::mem::take).count();
-        if restored == self.services && undone.is_empty() && lost_hooks == 0 {
+        let lost_jobs = self.versions_completed_in(lost);
+        let has_lost_hooks = self.owe_hooks_passed_in(lost);
+        if restored == self.services && lost_jobs.is_empty() && !has_lost_hooks {
             return;
         }
-        self.completed.retain(|version| !undone.contains(version));
+
         if self.phase == Phase::RolledBack {
-            // Its last deploy has failed, and must not end as a success now.
+            // The last deploy has failed, and must not end as a success now.
             self.phase = Phase::RollingBack;
         } else if !self.phase.is_rolling() {
-            (self.phase, self.previous, self.failure) = (Phase::Deploying, Some(restored), None);
+            self.phase = Phase::Deploying;
+            self.previous = Some(restored);
+            self.failure = None;
             self.unready.clear();
         }
-        (self.began, self.changed, self.edits) = (now, now, self.edits + 1);
-        operations.forget_runs(&self.name, &undone, now);
+        self.began = now;
+        self.changed = now;
+        self.edits += 1;
+
+        self.completed.retain(|version| !lost_jobs.contains(version));
+        operations.forget_runs(&self.name, &lost_jobs, now);
         self.review_copies(operations);
+    }
+
+    /// The versions of the present services whose work a failover has lost.
+    fn versions_completed_in(&self, lost: LostPeriod) -> Vec<u64> {
+        let completed_at = &self.continuity.completed_at;
+        let is_lost = |version: &u64| completed_at.get(version).is_some_and(|at| lost.contains(*at));
+        self.services.iter().map(Service::version).filter(is_lost).collect()
+    }
+
+    /// Lets the `pre_start` hooks run again whose migrations the restored data lacks. Returns
+    /// whether there are any.
+    fn owe_hooks_passed_in(&mut self, lost: LostPeriod) -> bool {
+        let mut has_any = false;
+        for progress in self.daily.hooks.values_mut().filter(|progress| lost.contains(progress.at)) {
+            *progress = Default::default();
+            has_any = true;
+        }
+        has_any
     }
 }

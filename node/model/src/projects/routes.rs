@@ -11,11 +11,12 @@ use super::record::{EXPOSED_MAX, Project};
 use super::service::{Published, Service, Walls};
 use crate::added::Added;
 use crate::container::SecretMount;
-use crate::operations::{CopyId, CopyState, Kept, Operations, SubOperationId};
+use crate::operations::{CopyState, Kept, Operations, SubOperationId};
 
-/// The range for benchmarks (RFC 2544), which no real host has. Each partition has 512 addresses.
-const ADDRESSES: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
-/// Where a network publishes the ports that have no address.
+/// Services get their addresses from the range for benchmarks (RFC 2544), which no real host has.
+const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
+const ADDRESSES_PER_PARTITION: u32 = 512;
+/// The option of a Docker network that gives an address to the ports which are published without.
 const BINDING_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
 const SSH: u16 = 22;
 /// Most other nodes to which one node forwards the connections of a service.
@@ -39,109 +40,184 @@ pub struct ServiceRoutes {
     pub site: Added<Option<Site>, 5>,
     pub walls: Added<Walls, 6>,
     pub web: Added<super::WebRoutes, 7>,
-    /// Every node answers for it. Since release 0.22.0.
+    /// The cache of each node answers in place of the service. Since release 0.22.0.
     pub cache: Added<Option<CacheRoute>, 8>,
+    /// The address to which the service's name leads containers on other hosts.
     pub address: Option<Ipv4Addr>,
     pub published: Vec<Published>,
     pub exposed: Vec<u16>,
-    /// The parts whose containers may get connections once they are healthy, sorted by node.
+    /// The containers that may get connections once they are healthy, sorted by node. Each is named
+    /// by the sub-operation that has started it.
     pub admitted: Vec<(NodeId, SubOperationId)>,
 }
 
-/// See [`Service::cache`].
+/// What a node needs to answer for a service with a [`Service::cache`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct CacheRoute {
     pub password: Option<SecretMount>,
 }
 
+/// The containers of one service that may get connections.
+#[derive(Default)]
+struct ServingContainers {
+    /// As [`ServiceRoutes::admitted`].
+    admitted: Vec<(NodeId, SubOperationId)>,
+    versions: BTreeSet<u64>,
+    /// At least one of them is not on trial.
+    has_passed_the_gate: bool,
+}
+
 impl Project {
-    /// Its routes, with the containers of all nodes.
+    /// The project's routes, with the containers of all nodes.
     pub fn routes(&self, operations: &Operations) -> ProjectRoutes {
         let runs: Vec<&Kept> = operations.of_project(&self.name).collect();
         let names: BTreeSet<&String> = self.all_services().map(|service| &service.name).collect();
-        let setups =
-            self.all_services().map(Service::setup).chain(runs.iter().filter_map(|run| run.service()));
         let site_of = self.sites();
         let mut services =
             Vec::from_iter(names.into_iter().filter_map(|name| self.routes_of(name, &runs, &site_of)));
         self.withhold_new_routes(&mut services, &runs);
-        ProjectRoutes {
-            name: self.name.to_string(),
-            services,
-            networks: setups.flat_map(|it| &it.networks).map(|it| it.network.name.clone()).collect(),
-        }
+
+        // A run may still use a network that no service has any more.
+        let setups =
+            self.all_services().map(Service::setup).chain(runs.iter().filter_map(|run| run.service()));
+        let attachments = setups.flat_map(|setup| &setup.networks);
+        let networks = attachments.map(|attachment| attachment.network.name.clone()).collect();
+
+        ProjectRoutes { name: self.name.to_string(), services, networks }
     }
 
+    /// The routes of the service `name`. `None`: the project has dropped it, and it serves no more.
     fn routes_of(
         &self,
         name: &str,
         runs: &[&Kept],
         site_of: impl Fn(&Service) -> Site,
     ) -> Option<ServiceRoutes> {
-        let (mut admitted, mut versions) = (Vec::new(), BTreeSet::new());
-        let mut has_passed = false;
-        for run in runs.iter().filter(|run| !run.stopped) {
-            let Some(setup) = run.service().filter(|setup| setup.service == name) else { continue };
+        let serving = self.serving_containers(name, runs);
+        let service = self.routed_version(name, &serving)?;
+
+        let aliases = service.setup().networks.iter().flat_map(|attachment| &attachment.aliases);
+        let cache = service.cache.map(|_| CacheRoute { password: service.setup().secrets.first().cloned() });
+        Some(ServiceRoutes {
+            name: name.to_owned(),
+            aliases: aliases.filter(|alias| *alias != name).cloned().collect(),
+            site: Some(site_of(service)).into(),
+            web: self.web_routes(service, runs).into(),
+            cache: cache.into(),
+            walls: service.walls.clone(),
+            address: self.address_of(name),
+            published: bound_ports(service),
+            exposed: self.exposed_ports(service),
+            admitted: serving.admitted,
+        })
+    }
+
+    fn serving_containers(&self, service: &str, runs: &[&Kept]) -> ServingContainers {
+        let mut serving = ServingContainers::default();
+        for run in runs.iter().filter(|run| run.is_of(service) && !run.stopped) {
             for (index, copy) in run.wanted() {
-                let trial = self.trials.get(&CopyId { run: run.run, copy: index as u32 });
-                if trial.is_none_or(|trial| !trial.is_hidden) {
-                    let may_run = matches!(copy.state, CopyState::Starting | CopyState::Up { .. });
-                    if may_run && !copy.is_relocating() {
-                        admitted.push((copy.node, copy.part));
-                    }
-                    has_passed |= trial.is_none();
-                    admitted.extend(copy.previous.map(|previous| (previous.node, previous.part)));
-                    versions.insert(setup.version);
+                let trial = self.trials.get(&run.id_of_copy(index));
+                if trial.is_some_and(|trial| trial.is_hidden) {
+                    continue;
                 }
+
+                // In a drain, the container that a copy leaves behind serves until it is retired.
+                let may_run = matches!(copy.state, CopyState::Starting | CopyState::Up { .. });
+                if may_run && !copy.is_relocating() {
+                    serving.admitted.push((copy.node, copy.part));
+                }
+                if let Some(previous) = copy.previous {
+                    serving.admitted.push((previous.node, previous.part));
+                }
+
+                serving.versions.extend(run.service_version());
+                serving.has_passed_the_gate |= trial.is_none();
             }
         }
-        admitted.sort_unstable();
+        serving.admitted.sort_unstable();
+        serving
+    }
+
+    /// The description of a service whose ports apply. During a deploy that may be the old one.
+    fn routed_version(&self, name: &str, serving: &ServingContainers) -> Option<&Service> {
         // The ports of a new version apply once one of its containers serves.
-        let serving = self.all_services().find(|it| it.name == name && versions.contains(&it.version()));
-        let mut service = serving.or(self.service(name))?;
+        let serves =
+            |service: &&Service| service.name == name && serving.versions.contains(&service.version());
+        let service = self.all_services().find(serves).or(self.service(name))?;
+
         // Another port of the same containers applies once one of them has passed the gate with it.
         if let Some(old) = self.replaced_service(name)
-            && !has_passed
+            && !serving.has_passed_the_gate
             && old.version() == service.version()
             && service.changes_ports_of(old)
         {
-            service = old;
+            return Some(old);
         }
-        let of_image = self.exposed.get(name).into_iter().flatten();
-        let targets = service.published.iter().map(|port| &port.target);
-        let mut exposed: BTreeSet<u16> =
-            service.exposed.iter().chain(targets).chain(of_image).copied().collect();
+        Some(service)
+    }
+
+    /// The ports on which the proxies accept connections to the service's own address.
+    fn exposed_ports(&self, service: &Service) -> Vec<u16> {
+        let mut ports: BTreeSet<u16> = service.exposed.iter().copied().collect();
+        ports.extend(service.published.iter().map(|port| port.target));
+        ports.extend(self.exposed.get(&service.name).into_iter().flatten().copied());
+
         // A listener on one address keeps sshd and the engine from listening on all.
-        let of_engine =
-            || self.all_services().flat_map(|it| &it.container.ports).filter_map(|it| it.host_port);
-        exposed.retain(|port| {
-            service.cache.is_some() || *port != SSH && of_engine().all(|taken| taken != *port)
-        });
-        let first = ADDRESSES.to_bits() + u32::from(self.name.partition().0) * 512;
-        let aliases =
-            service.setup().networks.iter().flat_map(|it| &it.aliases).filter(|alias| *alias != name);
-        let mut bindings =
-            service.setup().networks.iter().filter_map(|it| it.network.options.get(BINDING_OPTION));
-        let binding = bindings.find_map(|ip| ip.parse().ok());
-        Some(ServiceRoutes {
-            name: name.to_owned(),
-            aliases: aliases.cloned().collect(),
-            site: Some(site_of(service)).into(),
-            web: self.web_routes(service, runs).into(),
-            cache: service
-                .cache
-                .map(|_| CacheRoute { password: service.setup().secrets.first().cloned() })
-                .into(),
-            walls: service.walls.clone(),
-            address: self.addresses.get(name).map(|number| Ipv4Addr::from_bits(first + u32::from(*number))),
-            published: service
-                .published
-                .iter()
-                .map(|it| Published { ip: it.ip.or(binding), ..*it })
-                .collect(),
-            exposed: exposed.into_iter().take(EXPOSED_MAX).collect(),
+        if service.cache.is_none() {
+            ports.remove(&SSH);
+            let of_engine = self.all_services().flat_map(|other| &other.container.ports);
+            for taken in of_engine.filter_map(|port| port.host_port) {
+                ports.remove(&taken);
+            }
+        }
+        ports.into_iter().take(EXPOSED_MAX).collect()
+    }
+
+    fn address_of(&self, service: &str) -> Option<Ipv4Addr> {
+        let number = u32::from(*self.addresses.get(service)?);
+        let partition = u32::from(self.name.partition().0);
+        Some(Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + partition * ADDRESSES_PER_PARTITION + number))
+    }
+}
+
+/// The published ports of a service. Those without an address get the one that its networks name.
+fn bound_ports(service: &Service) -> Vec<Published> {
+    let networks = service.setup().networks.iter().map(|attachment| &attachment.network);
+    let default_ip =
+        networks.filter_map(|network| network.options.get(BINDING_OPTION)).find_map(|ip| ip.parse().ok());
+    service.published.iter().map(|port| Published { ip: port.ip.or(default_ip), ..*port }).collect()
+}
+
+impl ServiceRoutes {
+    /// Keeps the containers on `node`, and on the next [`NODES_MAX`] nodes that have some.
+    fn for_node(&self, node: NodeId) -> Self {
+        // The nodes form a circle in the order of their ids.
+        let start = self.admitted.partition_point(|(other, _)| *other < node);
+        let (before, from_node) = self.admitted.split_at(start);
+
+        let mut nodes = BTreeSet::from([node]);
+        let mut admitted = Vec::new();
+        for &(other, part) in from_node.iter().chain(before) {
+            nodes.insert(other);
+            if nodes.len() > 1 + NODES_MAX {
+                break;
+            }
+            admitted.push((other, part));
+        }
+
+        // `..self.clone()` would copy the containers of all nodes, once for each node.
+        Self {
+            name: self.name.clone(),
+            aliases: self.aliases.clone(),
+            site: self.site.clone(),
+            web: self.web.clone(),
+            cache: self.cache.clone(),
+            walls: self.walls.clone(),
+            address: self.address,
+            published: self.published.clone(),
+            exposed: self.exposed.clone(),
             admitted,
-        })
+        }
     }
 }
 
@@ -151,33 +227,10 @@ impl ProjectRoutes {
         Neighbour::of(&self.name, self.services.iter().filter_map(|service| service.site.0.as_ref()))
     }
 
-    /// The containers on `node`, and those on the few nodes that follow it. So the update of a
-    /// service with a thousand containers concerns a few nodes at a time.
+    /// The routes that `node` gets: its own containers, and those on the few nodes that follow it.
+    /// So the update of a service with a thousand containers concerns a few nodes at a time.
     pub fn for_node(&self, node: NodeId) -> Self {
-        let narrowed = |service: &ServiceRoutes| {
-            let (before, after) =
-                service.admitted.split_at(service.admitted.partition_point(|it| it.0 < node));
-            let mut nodes = BTreeSet::from([node]);
-            let near = after.iter().chain(before).take_while(|(other, _)| {
-                nodes.insert(*other);
-                nodes.len() <= 1 + NODES_MAX
-            });
-            let ServiceRoutes { name, aliases, site, address, published, exposed, .. } = service;
-            ServiceRoutes {
-                name: name.clone(),
-                aliases: aliases.clone(),
-                site: site.clone(),
-                web: service.web.clone(),
-                cache: service.cache.clone(),
-                walls: service.walls.clone(),
-                address: *address,
-                published: published.clone(),
-                exposed: exposed.clone(),
-                admitted: near.copied().collect(),
-            }
-        };
-        let Self { name, networks, .. } = self;
-        let services = self.services.iter().map(narrowed).collect();
-        Self { name: name.clone(), services, networks: networks.clone() }
+        let services = self.services.iter().map(|service| service.for_node(node)).collect();
+        Self { name: self.name.clone(), services, networks: self.networks.clone() }
     }
 }

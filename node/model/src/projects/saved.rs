@@ -13,36 +13,36 @@ use super::restoring::Patience;
 use super::service::Service;
 use super::stores::Stores;
 use super::survey::NeededPath;
-use crate::ingress::Route;
+use super::web::is_same_place;
 use crate::operations::{Kept, SessionId};
 
-/// The services of a project, and the work that its data has seen.
+/// The services of a project, and the jobs and hooks that have worked on its data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct SavedProject {
-    /// Without their stores, so they are as large as in a deploy.
+    /// Without their stores, so that they stay within the size limit of a deploy.
     pub services: Vec<Service>,
     pub stores: Stores,
     /// The absolute paths that its services need.
     pub paths: BTreeMap<String, NeededPath>,
     /// The services that had done their work, and when.
     pub completed: BTreeMap<String, LogTime>,
-    /// By service.
+    /// For each service: how far its `pre_start` was.
     pub hooks: BTreeMap<String, HookProgress>,
     /// The services that must not start.
     pub stopped: BTreeSet<String>,
     pub patience: Patience,
-    /// These three count only if the project is not deployed.
+    /// A restore takes origin, repository and owner only if the project is not deployed.
     pub origin: String,
     pub repository: Option<String>,
     pub owner: String,
-    /// See [`Project::listened`].
+    /// For each service: the ports on which it has listened.
     pub listened: BTreeMap<String, Listened>,
-    /// See [`Project::secrets_revision`].
+    /// The revision of the fleet's secrets that its last deploy has tried.
     pub secrets_revision: u64,
 }
 
 impl SavedProject {
-    /// `runs`: those of the project. `None`: it is not deployed.
+    /// Saves a project. `runs`: its runs. `None`: the project is not deployed.
     pub fn of(project: &Project, runs: &[&Kept]) -> Option<Self> {
         let mut saved = Self {
             services: project.services_of_its_data(runs).to_vec(),
@@ -69,22 +69,26 @@ impl SavedProject {
             if project.is_stopped(service, runs.iter().copied()) {
                 saved.stopped.insert(service.name.clone());
             }
+            // Takes the stores out of the service.
             Stores::default().give_to(service);
         }
-        (!saved.services.is_empty()).then_some(saved)
+        if saved.services.is_empty() { None } else { Some(saved) }
     }
 
     /// The services as they run.
     pub fn services_with_stores(&self) -> Vec<Service> {
         let mut services = self.services.clone();
-        services.iter_mut().for_each(|service| self.stores.give_to(service));
+        for service in &mut services {
+            self.stores.give_to(service);
+        }
         services
     }
 
-    /// For the copy of a project, once its services have their own versions: they must listen where
-    /// those of `original` did. A server may never come to listen without a service that is
-    /// `left_out`, or without a network that the copy does not join, so it is excused.
+    /// Lets the copy of a project expect listeners on the same ports as `original` had. Call it
+    /// once the copy's services have their own versions.
     pub(crate) fn expect_listeners_of(&mut self, original: &Self, left_out: &BTreeSet<String>) {
+        // A server may never come to listen without a service that is `left_out`, or without a
+        // network that the copy does not join.
         let mut excused = BTreeSet::new();
         for service in &original.services {
             let mut networks = service.setup().networks.iter().map(|attachment| &attachment.network);
@@ -111,20 +115,19 @@ impl SavedProject {
         self.services.iter().find(|service| service.name == name)
     }
 
-    /// Takes today's host names and guards, which are no part of the data. Nothing changes if they
-    /// need a service or a port that was added since, or do not fit these services.
+    /// Takes the HTTP routes of the `present` project, since host names and access checks are no
+    /// part of the data. Nothing changes if those routes need a service or a port that was added
+    /// since, or do not fit the saved services.
     pub fn keep_routes_of(&mut self, present: &Self, name: &SessionId) {
-        let routes = Vec::from_iter(present.services.iter().flat_map(|service| &service.web.routes));
-        let gates = routes.iter().filter_map(|route| route.forward_auth.as_ref());
-        let own_gates = gates.filter(|gate| gate.project == name.as_str()).map(|gate| &gate.service);
-        let routed = present.services.iter().filter(|it| !it.web.routes.is_empty()).map(|it| &it.name);
-        if routed.chain(own_gates).any(|needed| self.service(needed).is_none()) {
+        if present.services_for_routes(name).any(|needed| self.service(needed).is_none()) {
             return;
         }
 
+        let routes = Vec::from_iter(present.services.iter().flat_map(|service| &service.web.routes));
         let mut deployment = Deployment { services: self.services.clone(), ..Deployment::default() };
         for service in &mut deployment.services {
             let Some(today) = present.service(&service.name) else {
+                // The service was removed since. It keeps the routes that no other one has taken.
                 service.web.routes.retain(|old| !routes.iter().any(|route| is_same_place(route, old)));
                 continue;
             };
@@ -133,29 +136,33 @@ impl SavedProject {
             }
             service.web.clone_from(&today.web);
         }
+
         if deployment.check(name).is_ok() {
             self.services = deployment.services;
         }
     }
+
+    /// The names of the project's services that have routes, or answer a route's `forward_auth`.
+    fn services_for_routes(&self, project: &SessionId) -> impl Iterator<Item = &String> {
+        let routed = self.services.iter().filter(|service| !service.web.routes.is_empty());
+        let routes = self.services.iter().flat_map(|service| &service.web.routes);
+        let checks = routes.filter_map(|route| route.forward_auth.as_ref());
+        let own_checks = checks.filter(|check| check.project == project.as_str());
+        routed.map(|service| &service.name).chain(own_checks.map(|check| &check.service))
+    }
 }
 
-fn is_same_place(a: &Route, b: &Route) -> bool {
-    a.domain == b.domain && a.path == b.path
-}
-
-/// Whether a route of today leads to a port that the older version of its service may not have.
-fn may_listen_elsewhere(then: &Service, today: &Service) -> bool {
-    let ports = |service: &Service| {
-        let served = service.web.routes.iter().filter(|route| route.redirect.is_none());
-        BTreeSet::from_iter(served.map(|route| route.port))
-    };
-    let old_ports = ports(then);
-    then.container != today.container && !old_ports.is_empty() && !ports(today).is_subset(&old_ports)
+/// Whether a route of today leads to a port that the saved version of its service may not have.
+fn may_listen_elsewhere(saved: &Service, today: &Service) -> bool {
+    let saved_ports = saved.route_ports();
+    let has_new_port = !saved_ports.is_empty() && !today.route_ports().is_subset(&saved_ports);
+    saved.container != today.container && has_new_port
 }
 
 impl Project {
-    /// During a deploy these are the last good services, until a new version can have changed the
-    /// data. A user who returns to the time before a bad migration must not get it again.
+    /// The services that fit the project's data. During a deploy these are the last good ones,
+    /// until a new version can have changed the data: a user who returns to the time before a bad
+    /// migration must not get it again.
     fn services_of_its_data(&self, runs: &[&Kept]) -> &[Service] {
         let previous = self.previous.as_deref().unwrap_or_default();
         if self.phase != Phase::Deploying || previous.is_empty() {

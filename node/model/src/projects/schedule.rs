@@ -1,6 +1,7 @@
 //! When jobs and updates are due. Since release 0.18.0.
 //!
-//! Must never: be computed in `apply`. The rules of time zones change between releases.
+//! Only a leader computes these times, never `apply`: the rules of time zones change between
+//! releases, so replicas could disagree.
 
 use bincode::{Decode, Encode};
 use chrono::{DateTime, TimeZone};
@@ -10,6 +11,7 @@ use croner::parser::{CronParser, FixedTimeRule, Year};
 
 /// Most schedules of one job.
 pub const SCHEDULES_MAX: usize = 16;
+/// Most bytes of a cron expression, and of the name of a time zone.
 const TEXT_BYTES_MAX: usize = 200;
 /// A time that the fleet notices later than this was missed.
 const LATE_MS: u64 = 60_000;
@@ -22,13 +24,13 @@ pub struct Schedule {
     pub cron: String,
     /// Empty: UTC.
     pub zone: String,
-    /// A time that comes while the job runs waits, unless another one does.
+    /// A run that is due while the job still runs waits for it, unless another run waits already.
     pub queues: bool,
     /// No run makes up for missed times.
     pub skips_missed: bool,
 }
 
-/// The times of a job that have come, since 1970.
+/// The times of a job that have come, in ms since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct DueTimes {
     pub first_ms: u64,
@@ -36,21 +38,25 @@ pub struct DueTimes {
     pub count: u32,
     /// The job runs for the last one. All others were missed.
     pub runs: bool,
+    /// [`Schedule::queues`] of the schedule with the last time.
     pub queues: bool,
 }
 
 fn zone_named(name: &str) -> Result<Tz, String> {
     let name = if name.is_empty() { "UTC" } else { name };
-    TZ_VARIANTS.into_iter().find(|zone| zone.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
-        let city = |name: &str| name.rsplit('/').next().unwrap_or_default().replace(' ', "_").to_lowercase();
-        // The sign of these is reversed: Etc/GMT+2 is two hours behind UTC.
-        let mut places = TZ_VARIANTS.into_iter().filter(|zone| !zone.name().starts_with("Etc/GMT"));
-        let like = places.find(|zone| city(zone.name()) == city(name));
-        format!(
-            "{name:?} is not a time zone; write a region and a city, such as {}",
-            like.unwrap_or(Tz::Europe__Berlin).name()
-        )
-    })
+    if let Some(zone) = TZ_VARIANTS.into_iter().find(|zone| zone.name().eq_ignore_ascii_case(name)) {
+        return Ok(zone);
+    }
+    let example = zone_of_same_city(name).unwrap_or(Tz::Europe__Berlin);
+    Err(format!("{name:?} is not a time zone; write a region and a city, such as {}", example.name()))
+}
+
+/// The zone that a user may have meant, such as `America/New_York` for `new york`.
+fn zone_of_same_city(name: &str) -> Option<Tz> {
+    let city = |name: &str| name.rsplit('/').next().unwrap_or_default().replace(' ', "_").to_lowercase();
+    // The sign of these is reversed: Etc/GMT+2 is two hours behind UTC.
+    let mut places = TZ_VARIANTS.into_iter().filter(|zone| !zone.name().starts_with("Etc/GMT"));
+    places.find(|zone| city(zone.name()) == city(name))
 }
 
 impl Schedule {
@@ -58,6 +64,7 @@ impl Schedule {
         if self.cron.len().max(self.zone.len()) > TEXT_BYTES_MAX {
             return Err(format!("a schedule has {TEXT_BYTES_MAX} bytes at most"));
         }
+
         let parser = CronParser::builder().year(Year::Disallowed).sloppy_ranges(true);
         let cron = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(self.cron.trim());
         let form = r#"write minute, hour, day, month and weekday, such as "30 2 * * *""#;
@@ -66,11 +73,13 @@ impl Schedule {
     }
 
     /// # Errors
-    /// A sentence, if it is invalid or has no time after `now_ms`.
+    /// A sentence for the user, if the schedule is invalid or has no time after `now_ms`.
     pub fn check(&self, now_ms: u64) -> Result<(), String> {
         self.parse()?;
-        let never = || format!("{:?} never fires; correct its day or month", self.cron);
-        self.after(now_ms).next().map(drop).ok_or_else(never)
+        if self.after(now_ms).next().is_none() {
+            return Err(format!("{:?} never fires; correct its day or month", self.cron));
+        }
+        Ok(())
     }
 
     /// Its next two times in its own zone. They show how often it fires, which a line with six
@@ -82,7 +91,7 @@ impl Schedule {
         Some(format!("{} and {}", times.next()?, times.next()?))
     }
 
-    /// Its times after this one, in ms since 1970.
+    /// Its times after `ms`, in ms since 1970. An invalid schedule has none.
     pub fn after(&self, mut ms: u64) -> impl Iterator<Item = u64> + use<> {
         let parsed = self.parse().ok();
         std::iter::from_fn(move || {
@@ -108,17 +117,32 @@ pub fn next_time(schedules: &[Schedule], ms: u64) -> Option<u64> {
 
 /// The times after `last_ms` that have come by `now_ms`.
 pub fn due_times(schedules: &[Schedule], last_ms: u64, now_ms: u64) -> Option<DueTimes> {
-    let mut times: Vec<(u64, &Schedule)> = Vec::new();
+    struct Time<'a> {
+        ms: u64,
+        schedule: &'a Schedule,
+    }
+
+    // One time beyond the limit shows that this step cannot account for all.
+    let mut times = Vec::new();
     for schedule in schedules {
         let own = schedule.after(last_ms).take_while(|ms| *ms <= now_ms).take(TIMES_MAX + 1);
-        times.extend(own.map(|ms| (ms, schedule)));
+        times.extend(own.map(|ms| Time { ms, schedule }));
     }
-    times.sort_by_key(|(ms, schedule)| (*ms, schedule.skips_missed));
-    times.dedup_by_key(|(ms, _)| *ms);
+    // If several schedules have the same time, one that makes up for missed times wins.
+    times.sort_by_key(|time| (time.ms, time.schedule.skips_missed));
+    times.dedup_by_key(|time| time.ms);
     let are_all = times.len() <= TIMES_MAX;
     times.truncate(TIMES_MAX);
-    let (&(first_ms, _), &(last_ms, last)) = (times.first()?, times.last()?);
-    let makes_up = times.iter().any(|(_, schedule)| !schedule.skips_missed);
-    let runs = are_all && (makes_up || now_ms - last_ms <= LATE_MS);
-    Some(DueTimes { first_ms, last_ms, count: times.len() as u32, runs, queues: last.queues })
+
+    let first = times.first()?;
+    let last = times.last()?;
+    let makes_up = times.iter().any(|time| !time.schedule.skips_missed);
+    let is_on_time = now_ms - last.ms <= LATE_MS;
+    Some(DueTimes {
+        first_ms: first.ms,
+        last_ms: last.ms,
+        count: times.len() as u32,
+        runs: are_all && (makes_up || is_on_time),
+        queues: last.schedule.queues,
+    })
 }

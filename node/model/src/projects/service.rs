@@ -9,7 +9,10 @@ use longshore_core::NodeId;
 use super::daily::Routine;
 use crate::added::Added;
 use crate::codec;
-use crate::container::{ContainerSpec, MountSource, REQUIRED_PATHS_LABEL, ServiceSetup, Spot, volume_folder};
+use crate::container::{
+    ContainerSpec, FolderMount, MountSource, REQUIRED_PATHS_LABEL, SecretMount, ServiceSetup, Spot,
+    volume_folder,
+};
 use crate::control::WholeSettings;
 use crate::operations::placement::PlacementConstraints;
 
@@ -26,25 +29,25 @@ pub struct Service {
     /// Its networks keep all its containers on the project's host. `None`: a release before 0.15.0
     /// has deployed it. As [`Added`] needs it, the first byte of `copies` is 0 or 1.
     pub stays_home: Added<Option<bool>, 5>,
-    /// Since release 0.15.0. The first byte of `copies` is 0 or 1.
+    /// The options of its `depends_on`. Since release 0.15.0.
     pub ties: Added<Ties, 4>,
-    /// Since release 0.17.0.
+    /// Which other projects may reach it. Since release 0.17.0.
     pub walls: Added<Walls, 6>,
-    /// Since release 0.18.0.
+    /// Its schedules, `pre_start` hooks and automatic updates. Since release 0.18.0.
     pub routine: Added<Routine, 7>,
-    /// Since release 0.19.0.
+    /// Its HTTP routes and canary. Since release 0.19.0, like its scaling policy in `elasticity`.
     pub web: Added<super::Web, 8>,
     pub elasticity: Added<super::Elasticity, 9>,
     /// Since release 0.21.0.
     pub tar_hook: Added<Option<TarHook>, 10>,
-    /// A whole namespace answers in its place. It has no replicas, and its only secret is the
-    /// password. Since release 0.22.0.
+    /// A namespace of the fleet's cache answers in place of this service. The service then has no
+    /// replicas, and its only secret is the password. Since release 0.22.0.
     pub cache: Added<Option<WholeSettings>, 11>,
     pub copies: Copies,
     pub places: PlacementConstraints,
-    /// Services that come earlier in the project.
+    /// Its `depends_on`: the names of services that come earlier in the project, with conditions.
     pub needs: Vec<(String, Condition)>,
-    /// Those of them whose namespaces or volumes its containers use.
+    /// The needed services whose namespaces or volumes its containers use.
     pub shares: Vec<String>,
     pub update: Update,
     pub published: Vec<Published>,
@@ -57,14 +60,14 @@ pub struct Service {
 pub struct TarHook {
     pub command: Vec<String>,
     pub user: Option<String>,
-    /// In the container.
+    /// The folder's path in the container.
     pub path: String,
 }
 
 /// What `depends_on` says besides the conditions. Both name services of [`Service::needs`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Ties {
-    /// It also starts if these fail.
+    /// The service also starts if these fail.
     pub optional: BTreeSet<String>,
     /// An update of these restarts its containers.
     pub restarts_with: BTreeSet<String>,
@@ -75,18 +78,19 @@ pub struct Ties {
 /// Before release 0.17.0 all projects did. The default keeps that among the projects of that time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Walls {
-    /// Patterns for the names of projects.
+    /// Patterns for the names of the projects that may connect.
     pub allow: Vec<String>,
-    /// Otherwise it is open to all older projects.
+    /// Only the projects in `allow` may connect. Otherwise all projects from before 0.17.0 may too.
     pub is_closed: bool,
-    /// Its project is none of those.
+    /// The service's own project does not count as one from before 0.17.0.
     pub is_of_new_project: bool,
 }
 
 impl Walls {
-    /// `is_new`: see [`Self::is_of_new_project`].
+    /// Whether `project` may connect. `is_new`: its services have [`Self::is_of_new_project`].
     pub fn admit(&self, project: &str, is_new: bool) -> bool {
-        crate::access::matches_any(&self.allow, project) || !self.is_closed && !is_new
+        let is_open_as_before = !self.is_closed && !is_new;
+        crate::access::matches_any(&self.allow, project) || is_open_as_before
     }
 }
 
@@ -114,7 +118,8 @@ pub struct Update {
     pub delay_ms: u64,
     /// How long a container without a health check must run.
     pub monitor_ms: u64,
-    /// `None`: only if two containers cannot run side by side.
+    /// Whether the old container ends before the new one starts. `None`: only if the two cannot run
+    /// side by side.
     pub stops_first: Option<bool>,
 }
 
@@ -143,10 +148,12 @@ pub enum Pin {
 }
 
 impl Pin {
-    /// For one of [`ContainerSpec::named_volumes`].
+    /// The pin for one of [`ContainerSpec::named_volumes`], which include the folders with data.
     pub fn of_volume(name: &str) -> Self {
-        volume_folder(name)
-            .map_or_else(|| Self::Volume(name.to_owned()), |(_, path)| Self::Folder(path.into()))
+        match volume_folder(name) {
+            Some((_, path)) => Self::Folder(path.into()),
+            None => Self::Volume(name.to_owned()),
+        }
     }
 }
 
@@ -174,7 +181,7 @@ pub fn cache_name(project: &str, service: &str) -> String {
 
 /// Whether an application can keep data at this path of a host.
 pub fn can_have_data(path: &str) -> bool {
-    !path.ends_with(".sock") && !NO_DATA.iter().any(|it| std::path::Path::new(path).starts_with(it))
+    !path.ends_with(".sock") && !NO_DATA.iter().any(|system| std::path::Path::new(path).starts_with(system))
 }
 
 impl Service {
@@ -184,14 +191,25 @@ impl Service {
         self.container.service.as_deref().expect("the container of a service has a setup")
     }
 
-    /// See [`ServiceSetup::version`].
+    /// A hash of everything that makes its container.
     pub fn version(&self) -> u64 {
         self.setup().version
     }
 
-    /// Those of its containers, and the logins of its routes.
-    pub fn secrets(&self) -> impl Iterator<Item = &crate::container::SecretMount> {
-        self.setup().secrets.iter().chain(self.web.routes.iter().filter_map(|it| it.logins.as_ref()))
+    /// The secrets of its containers, and the logins of its routes.
+    pub fn secrets(&self) -> impl Iterator<Item = &SecretMount> {
+        let logins = self.web.routes.iter().filter_map(|route| route.logins.as_ref());
+        self.setup().secrets.iter().chain(logins)
+    }
+
+    /// Whether the last deploy did not include it, and so neither checks nor starts its containers.
+    pub(super) fn is_left_alone(&self) -> bool {
+        self.setup().compose.is_left_alone
+    }
+
+    /// Whether it has data that backups, restores and moves work on.
+    pub(super) fn uses_volumes(&self) -> bool {
+        !self.container.named_volumes().is_empty()
     }
 
     pub fn has_replicas(&self) -> bool {
@@ -209,14 +227,19 @@ impl Service {
         if self.copies == Copies::Global {
             return Vec::new();
         }
-        let setup = self.setup();
-        let is_plain = |folder: &&crate::container::FolderMount| {
-            let is_stored = |spot: &Spot| matches!(spot, Spot::Folder(path) if folder.is_within(path));
-            setup.data.source_of(folder).is_none() && !setup.data.stores.iter().any(|it| is_stored(&it.spot))
-        };
-        let own = setup.folders.iter().filter(is_plain).map(|folder| folder.path.as_str());
-        let folders = self.data_paths().chain(own).map(|path| Pin::Folder(path.to_owned()));
-        self.container.named_volumes().into_iter().map(Pin::of_volume).chain(folders).collect()
+
+        let volumes = self.container.named_volumes().into_iter().map(Pin::of_volume);
+        let untracked = self.setup().folders.iter().filter(|folder| self.is_untracked(folder));
+        let paths = self.data_paths().chain(untracked.map(|folder| folder.path.as_str()));
+        volumes.chain(paths.map(|path| Pin::Folder(path.to_owned()))).collect()
+    }
+
+    /// Whether no host reports writes to this relative folder, so that it pins from the start. A
+    /// folder with a source pins only as a store, and then counts among the named volumes.
+    fn is_untracked(&self, folder: &FolderMount) -> bool {
+        let data = &self.setup().data;
+        let contains_folder = |spot: &Spot| matches!(spot, Spot::Folder(path) if folder.is_within(path));
+        data.source_of(folder).is_none() && !data.stores.iter().any(|store| contains_folder(&store.spot))
     }
 
     /// The absolute paths of the host at which it can keep data.
@@ -230,20 +253,20 @@ impl Service {
         !self.pins().is_empty() || self.setup().data.sources.iter().any(|source| !source.is_file)
     }
 
+    /// Whether another service uses its namespaces or volumes.
     pub(super) fn is_shared_by(&self, all: &[Self]) -> bool {
         all.iter().any(|other| other.shares.contains(&self.name))
     }
 
-    /// Whether its containers are placed on their own, and not on the project's host.
+    /// Whether its containers are placed on their own, and not on the project's host. `all`: the
+    /// services of its project.
     pub fn is_spread(&self, all: &[Self]) -> bool {
-        let is_free = || !self.may_have_data() && self.shares.is_empty() && !self.is_shared_by(all);
-        match self.declared_copies() {
-            Copies::Global => true,
-            Copies::Replicas(_) if *self.stays_home == Some(true) => false,
-            Copies::Replicas(count) => {
-                (count > 1 || self.places != PlacementConstraints::default()) && is_free()
-            }
+        let Copies::Replicas(count) = self.declared_copies() else { return true };
+        let has_reason_to_spread = count > 1 || self.places != PlacementConstraints::default();
+        if !has_reason_to_spread || *self.stays_home == Some(true) {
+            return false;
         }
+        !self.may_have_data() && self.shares.is_empty() && !self.is_shared_by(all)
     }
 
     /// The memory that its containers need on one host: their reservation, or else their limit.
@@ -270,7 +293,7 @@ impl Service {
 
     /// Whether the proxies lead clients to it.
     pub fn is_served(&self) -> bool {
-        !self.published.is_empty() || self.web.routes.iter().any(|it| it.redirect.is_none())
+        !self.published.is_empty() || self.web.routes.iter().any(|route| route.redirect.is_none())
     }
 
     /// Whether the proxies or the engine publish a port of it.
@@ -283,56 +306,118 @@ impl Service {
         self.container.ports.iter().any(|port| port.host_port.is_some())
     }
 
+    /// Whether its container has a fixed IP or MAC address on a network.
+    pub(super) fn has_fixed_address(&self) -> bool {
+        let mut networks = self.setup().networks.iter();
+        networks.any(|network| network.ipv4.is_some() || network.ipv6.is_some() || network.mac.is_some())
+    }
+
     /// Whether an old container must have ended before its replacement starts.
     pub fn stops_first(&self, all: &[Self]) -> bool {
         longshore_core::mutant!("start-beside-the-old-writer" => return false);
-        let (container, setup) = (&self.container, self.setup());
-        let has_address = setup.networks.iter().any(|it| it.ipv4.or(it.ipv6).is_some() || it.mac.is_some());
-        let on_host =
-            container.network.as_deref().is_some_and(|it| it == "host" || it.starts_with("container:"));
-        let is_forced = self.has_host_port() || has_address || on_host || self.is_shared_by(all);
-        let is_alone = matches!(self.declared_copies(), Copies::Global | Copies::Replicas(1));
-        let reads_only = |name: &&str| {
-            let mut mounts =
-                container.mounts.iter().filter(|it| it.source == MountSource::Volume((*name).into()));
-            mounts.next().is_some_and(|first| first.read_only && mounts.all(|it| it.read_only))
-        };
-        let (stores, exclusive) = (&setup.data.stores, &setup.data.exclusive);
-        let mut volumes = container.named_volumes();
+        if self.cannot_run_twice(all) || self.hands_over_volumes() {
+            return true;
+        }
+
+        // Unless the file says otherwise, a single container keeps its data to itself.
+        let is_single = matches!(self.declared_copies(), Copies::Global | Copies::Replicas(1));
+        self.update.stops_first.unwrap_or_else(|| is_single && self.writes_data())
+    }
+
+    /// Whether a second container on the same host would compete for a port, an address or a
+    /// namespace.
+    fn cannot_run_twice(&self, all: &[Self]) -> bool {
+        let network = self.container.network.as_deref();
+        let borrows_network = network.is_some_and(|mode| mode == "host" || mode.starts_with("container:"));
+        self.has_host_port() || self.has_fixed_address() || borrows_network || self.is_shared_by(all)
+    }
+
+    /// Whether each replica leaves its anonymous volumes to its successor, which can only get them
+    /// when they are free.
+    fn hands_over_volumes(&self) -> bool {
+        let mut spots = self.setup().data.exclusive.iter();
+        self.copies != Copies::Replicas(1) && spots.any(|spot| matches!(spot, Spot::Volume(_)))
+    }
+
+    /// Whether it can write to a named volume, a folder of the host, or a spot with data.
+    fn writes_data(&self) -> bool {
+        let setup = self.setup();
+        let stores = &setup.data.stores;
+
+        // Stores count among the named volumes and the pins, but only their spots tell of writes.
+        let mut volumes = self.container.named_volumes();
         volumes.retain(|name| stores.iter().all(|store| store.volume != *name));
         volumes.extend(setup.loose_volumes.iter().map(String::as_str));
-        let is_plain = |pin: &Pin| stores.iter().all(|store| Pin::of_volume(&store.volume) != *pin);
-        let has_folder = self.pins().iter().any(|pin| matches!(pin, Pin::Folder(_)) && is_plain(pin));
-        let mut spots = stores.iter().map(|store| &store.spot).chain(exclusive);
-        let writes = !volumes.iter().all(reads_only) || has_folder || spots.any(|spot| setup.writes_to(spot));
-        // A replica's successor can only get its anonymous volumes when they are free.
-        let hands_over = self.copies != Copies::Replicas(1)
-            && exclusive.iter().any(|spot| matches!(spot, Spot::Volume(_)));
-        is_forced || hands_over || self.update.stops_first.unwrap_or(is_alone && writes)
+        let writes_volume = volumes.iter().any(|name| !self.only_reads(name));
+
+        let is_store = |pin: &Pin| stores.iter().any(|store| Pin::of_volume(&store.volume) == *pin);
+        let writes_folder = self.pins().iter().any(|pin| matches!(pin, Pin::Folder(_)) && !is_store(pin));
+
+        let mut spots = stores.iter().map(|store| &store.spot).chain(&setup.data.exclusive);
+        writes_volume || writes_folder || spots.any(|spot| setup.writes_to(spot))
+    }
+
+    /// Whether it mounts this volume, and only read-only.
+    fn only_reads(&self, volume: &str) -> bool {
+        let source = MountSource::Volume(volume.into());
+        let mut mounts = self.container.mounts.iter().filter(|mount| mount.source == source).peekable();
+        mounts.peek().is_some() && mounts.all(|mount| mount.read_only)
     }
 }
 
-/// Gives each service the version that follows from its content. A service that shares something
-/// with another one changes with that. Those without a setup are left alone.
+/// Gives each service the version that follows from its content. Those without a setup are left
+/// alone.
 pub fn set_versions(services: &mut [Service]) {
-    for at in 0..services.len() {
-        let (earlier, rest) = services.split_at_mut(at);
-        let (service, mut bytes) = (&mut rest[0], Vec::new());
-        let mut plain = service.container.clone().anonymous();
-        // It only decides where a container may be created.
-        plain.labels.remove(REQUIRED_PATHS_LABEL);
-        let Some(setup) = plain.service.as_deref_mut() else { continue };
-        (setup.version, *setup.data) = (0, setup.data.for_version());
-        setup.folders.iter_mut().for_each(|folder| folder.seed = None);
-        setup.files.iter_mut().for_each(|file| (file.archive.holder, file.archive.bytes) = (NodeId(0), 0));
-        // The tag of the image stands for the build.
-        setup.build = None;
-        setup.compose = setup.compose.for_version().into();
-        let shared = earlier.iter().filter(|other| service.shares.contains(&other.name));
-        let shared: Vec<_> = shared.filter_map(|it| Some(it.container.service.as_ref()?.version)).collect();
-        codec::encode_into(&(plain, &service.container_name, shared), &mut bytes);
-        service.routine.pre_start.iter().for_each(|hook| codec::encode_into(hook, &mut bytes));
-        let version = blake3::hash(&bytes).as_bytes().first_chunk().map_or(0, |it| u64::from_le_bytes(*it));
-        service.container.service.iter_mut().for_each(|setup| setup.version = version);
+    for index in 0..services.len() {
+        let version = version_of(&services[index], &services[..index]);
+        if let (Some(version), Some(setup)) = (version, &mut services[index].container.service) {
+            setup.version = version;
+        }
     }
+}
+
+/// Hashes all that makes the container of a service. `earlier`: the services before it, which have
+/// their versions. If the hashed bytes change, the next deploy replaces every container.
+fn version_of(service: &Service, earlier: &[Service]) -> Option<u64> {
+    let container = versioned_part(&service.container)?;
+
+    // A container that uses the namespaces or volumes of another one is replaced with it.
+    let shared = earlier.iter().filter(|other| service.shares.contains(&other.name));
+    let shared_setups = shared.filter_map(|other| other.container.service.as_ref());
+    let shared_versions: Vec<u64> = shared_setups.map(|setup| setup.version).collect();
+
+    let mut bytes = Vec::new();
+    codec::encode_into(&(container, &service.container_name, shared_versions), &mut bytes);
+    for hook in &service.routine.pre_start {
+        codec::encode_into(hook, &mut bytes);
+    }
+    Some(short_hash(&bytes))
+}
+
+/// A container without all that may change while it keeps running. `None`: it has no setup.
+fn versioned_part(container: &ContainerSpec) -> Option<ContainerSpec> {
+    let mut container = container.clone().anonymous();
+    // This label only decides where a container may be created.
+    container.labels.remove(REQUIRED_PATHS_LABEL);
+
+    let setup = container.service.as_deref_mut()?;
+    setup.version = 0;
+    *setup.data = setup.data.for_version();
+    setup.compose = setup.compose.for_version().into();
+    // The tag of the image stands for the build.
+    setup.build = None;
+    for folder in &mut setup.folders {
+        folder.seed = None;
+    }
+    // The digest of an archive stands for its content.
+    for file in &mut setup.files {
+        file.archive.holder = NodeId(0);
+        file.archive.bytes = 0;
+    }
+    Some(container)
+}
+
+/// The first eight bytes of the BLAKE3 hash.
+pub(super) fn short_hash(bytes: &[u8]) -> u64 {
+    blake3::hash(bytes).as_bytes().first_chunk().map_or(0, |first| u64::from_le_bytes(*first))
 }

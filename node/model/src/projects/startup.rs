@@ -1,18 +1,21 @@
-//! The start of a whole project after a job has switched its volumes. Since release 0.26.0.
+//! The start of a whole project after a restore, move or failover. Since release 0.26.0.
 //!
-//! The job only brings data. From its switch on, the planner of deploys starts the services: in
-//! their order, with their jobs, and through the health gate. The job waits for the result.
+//! Such a data job only brings volumes. Once it has switched to them, the planner of deploys starts
+//! the services: in their order, and through the health gate. The data job waits for the result.
 
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
 use super::record::{Failure, Project, Trial, TrialKind};
+use super::steps::clip;
 use crate::operations::CopyId;
 
 /// Most bytes of the reason why one service has failed, and of a line of output in it.
 const REASON_BYTES_MAX: usize = 500;
 const LINE_BYTES_MAX: usize = 160;
+/// The output of a failure ends with the container's last line, and that of its health check.
+const QUOTED_LINES: usize = 2;
 
 /// How far the start after the last switch is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -36,18 +39,22 @@ impl Project {
         self.startup.as_ref().is_some_and(|startup| startup.is_test)
     }
 
-    /// Whether a deploy or a start is under way, which new containers must prove themselves to.
+    /// Whether a deploy or a startup is under way, in which new containers are on trial.
     pub(super) fn is_rolling_out(&self) -> bool {
         self.phase.is_rolling() || self.is_starting()
     }
 
-    /// Whether the present rollout no longer waits for this service.
+    /// Whether the present deploy or startup no longer waits for this service.
     pub(super) fn has_given_up(&self, service: &str) -> bool {
-        let has_failed = self.is_starting() && self.startup_failure(service).is_some();
-        // A server that a deploy has given up may have recovered since. Only a deploy repeats a
-        // job.
-        let stays_unready = self.phase.is_rolling() || self.is_starting() && self.is_job(service);
-        has_failed || stays_unready && self.unready.contains(service)
+        let is_unready = self.unready.contains(service);
+        if is_unready && self.phase.is_rolling() {
+            return true;
+        }
+
+        // A server that the last deploy has given up may have recovered, so a startup tries it
+        // again. Only a deploy repeats a job.
+        let is_failed_job = is_unready && self.is_job(service);
+        self.is_starting() && (is_failed_job || self.startup_failure(service).is_some())
     }
 
     /// Why a service did not come up after the last switch.
@@ -59,29 +66,30 @@ impl Project {
         self.startup.as_mut().filter(|startup| !startup.has_ended)
     }
 
-    /// Puts a container that is created again on trial. Its version has run before, so its failure
-    /// rolls nothing back.
-    pub(super) fn try_restarted(&mut self, copy: CopyId) {
+    /// During a startup, puts a container that is created again on trial. Its version has run
+    /// before, so its failure rolls nothing back.
+    pub(super) fn put_restarted_on_trial(&mut self, copy: CopyId) {
         if self.is_starting() {
-            self.trials.entry(copy).or_insert(Trial { kind: TrialKind::Unchanged, is_hidden: false });
+            self.trials.entry(copy).or_insert(Trial::visible(TrialKind::Unchanged));
         }
     }
 
+    /// Keeps the reason of a failure for the data job, if a startup is under way.
     pub(super) fn note_startup_failure(&mut self, failure: &Failure) {
         let Some(startup) = self.open_startup() else { return };
-        // The container's last line, and that of its health check.
+
         let lines = Vec::from_iter(
             failure.output.lines().map(|line| &line[..line.floor_char_boundary(LINE_BYTES_MAX)]),
         );
-        let mut reason = match &lines[lines.len().saturating_sub(2)..] {
+        let mut reason = match &lines[lines.len().saturating_sub(QUOTED_LINES)..] {
             [] => failure.why.clone(),
             last => format!("{} (last output: {})", failure.why, last.join(" | ")),
         };
-        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        clip(&mut reason, REASON_BYTES_MAX);
         startup.failures.insert(failure.service.clone(), reason);
     }
 
-    /// The project has other services from now on, and the start waits for those.
+    /// Call it when the project gets other services: an open startup then waits for those.
     pub(super) fn forget_startup_failures(&mut self) {
         if let Some(startup) = self.open_startup() {
             startup.failures.clear();

@@ -6,35 +6,49 @@ use super::command::*;
 use super::record::*;
 use super::service::{Copies, Pin, Service};
 use super::table::Surroundings;
-use crate::operations::{CopyId, Occasion, OperationId, POSITION_SHIFT, RunSpec, SubOperationId, Upkeep};
+use crate::operations::{CopyId, OperationId, POSITION_SHIFT, RunSpec, SubOperationId, Upkeep};
 
 /// Most bytes of the reason of a failure.
 const WHY_BYTES_MAX: usize = 2_560;
 
-fn clip(text: &mut String, bytes_max: usize) {
+/// Shortens a text to at most so many bytes, without splitting a character.
+pub(super) fn clip(text: &mut String, bytes_max: usize) {
     text.truncate(text.floor_char_boundary(bytes_max));
 }
 
 impl Project {
-    /// Stops at the first step that is refused.
+    /// Takes the steps that were planned for the record as of `edits`. Stops at the first step that
+    /// is refused; the steps before it stay taken.
     pub(super) fn take_steps(
         &mut self,
         around: &mut Surroundings<'_>,
         edits: u64,
         steps: Vec<Step>,
     ) -> Result<(), ProjectError> {
-        // A job may have moved the volumes since the plan.
-        let volumes = node_of_volumes(around.operations.of_project(&self.name));
-        let home = if let Some(Step::Move(node)) = steps.first() { Some(*node) } else { self.home };
-        if edits != self.edits || steps.len() > STEPS_MAX || volumes.is_some() && volumes != home {
+        // A job of the session may have moved the volumes since the plan was made.
+        let planned_home = match steps.first() {
+            Some(Step::Move(node)) => Some(*node),
+            _ => self.home,
+        };
+        let volumes_node = node_of_volumes(around.operations.of_project(&self.name));
+        let are_volumes_elsewhere = volumes_node.is_some() && volumes_node != planned_home;
+        if edits != self.edits || steps.len() > STEPS_MAX || are_volumes_elsewhere {
             return Err(ProjectError::Outdated);
         }
-        (self.edits, self.changed, self.refusal) = (edits + 1, around.occasion.now, None);
-        let first = around.occasion.id;
+
+        self.edits += 1;
+        self.changed = around.occasion.now;
+        self.refusal = None;
+
+        let first_id = around.occasion.id;
         for (number, step) in (0..).zip(steps) {
-            around.occasion.id =
-                OperationId { position: first.position + (number << POSITION_SHIFT), ..first };
-            self.take_step(around, step).inspect_err(|error| self.refusal = Some(error.to_string()))?;
+            // Each step may create an operation, and so needs an id of its own.
+            let position = first_id.position + (number << POSITION_SHIFT);
+            around.occasion.id = OperationId { position, ..first_id };
+            if let Err(error) = self.take_step(around, step) {
+                self.refusal = Some(error.to_string());
+                return Err(error);
+            }
         }
         Ok(())
     }
@@ -44,7 +58,7 @@ impl Project {
             Step::Move(node) => self.move_to(around, node),
             Step::Add { service, node, trial, why } => {
                 let service = self.service(&service).ok_or(ProjectError::Outdated)?.clone();
-                self.add(around, &service, (node, why), trial)?;
+                self.add(around, &service, node, why, trial)?;
             }
             Step::Replace { copy, part, node, why } => self.replace(around, copy, part, node, why)?,
             Step::Relocate { copy, part, node, why } => {
@@ -57,9 +71,13 @@ impl Project {
                     self.departures.push(Departure { service, from, part, since: around.occasion.now });
                 }
             }
-            Step::EndDeparture { service, from } => self.departures.retain(|it| !it.is_of(&service, from)),
+            Step::EndDeparture { service, from } => {
+                self.departures.retain(|departure| !departure.is_of(&service, from));
+            }
             Step::Release(copy) => self.release(around, copy)?,
-            Step::Admit(copy) => drop(self.trials.remove(&copy)),
+            Step::Admit(copy) => {
+                self.trials.remove(&copy);
+            }
             Step::Open(copy) => {
                 self.trials.entry(copy).and_modify(|trial| trial.is_hidden = false);
                 around.operations.let_previous_serve_alone(copy, false);
@@ -71,18 +89,22 @@ impl Project {
             }
             Step::Expose { service, mut ports } => {
                 ports.truncate(EXPOSED_MAX);
-                self.exposed.extend(self.service(&service).is_some().then_some((service, ports)));
+                if self.service(&service).is_some() {
+                    self.exposed.insert(service, ports);
+                }
             }
             Step::Fail { failure, rolls_back } => {
-                let old = self.services.clone();
+                // A rollback replaces the services, and with them the schedules of jobs.
+                let old_services = self.services.clone();
                 self.fail(failure, rolls_back, around.occasion.id);
-                self.note_jobs(&old, around.occasion.unix_ms);
+                self.note_jobs(&old_services, around.occasion.unix_ms);
             }
             Step::Stop(service) => self.stop(around, &service),
             Step::OneOff(step) => self.take_one_off_step(around, step)?,
             Step::Canary(service, canary) => {
-                let is_known = self.service(&service).is_some();
-                self.canaries.extend(is_known.then_some((service, canary)));
+                if self.service(&service).is_some() {
+                    self.canaries.insert(service, canary);
+                }
             }
             Step::Standby(standby) => self.standby = Some(standby),
             Step::Started => self.end_startup(),
@@ -91,6 +113,8 @@ impl Project {
         Ok(())
     }
 
+    /// Creates the container of a copy again, on `node`. Does nothing if the copy has got another
+    /// container since the plan, or if a data job keeps its run stopped.
     fn replace(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -100,17 +124,20 @@ impl Project {
         why: String,
     ) -> Result<(), ProjectError> {
         let run = around.operations.kept_run(copy.run).ok_or(ProjectError::Outdated)?;
-        let is_same = run.copies.get(copy.copy as usize).is_some_and(|known| known.part == part);
-        let service = run.service().and_then(|setup| self.service(&setup.service)).cloned();
-        if is_same && !around.sessions.holds(run) {
-            service.iter().try_for_each(|service| self.claim_data(service, node))?;
-            around.operations.place_copy(copy, (node, why), around.occasion)?;
-            self.try_restarted(copy);
+        let is_as_planned = run.copies.get(copy.copy as usize).is_some_and(|known| known.part == part);
+        if !is_as_planned || around.sessions.holds(run) {
+            return Ok(());
         }
+
+        if let Some(service) = run.service().and_then(|setup| self.service(&setup.service)).cloned() {
+            self.claim_data(&service, node)?;
+        }
+        around.operations.place_copy(copy, (node, why), around.occasion)?;
+        self.put_restarted_on_trial(copy);
         Ok(())
     }
 
-    /// Volumes count as moved only if their runs are there.
+    /// Makes `node` the project's host. A volume counts as moved only if its run is there already.
     fn move_to(&mut self, around: &Surroundings<'_>, node: NodeId) {
         let session = around.sessions.get(&self.name);
         for run in around.operations.of_project(&self.name).filter(|run| run.copies[0].node == node) {
@@ -119,11 +146,17 @@ impl Project {
                 self.data.entry(Pin::of_volume(given)).and_modify(|place| *place = node);
             }
         }
+        self.set_home(node);
+    }
+
+    /// The project's host cannot be its own standby.
+    pub(super) fn set_home(&mut self, node: NodeId) {
         self.home = Some(node);
         self.standby.take_if(|standby| standby.node == node);
     }
 
-    /// Records that the data of a service is on `node`, unless it is elsewhere.
+    /// Records that the data of a service is on `node`, or refuses if it is elsewhere. Every new
+    /// container passes here, so none starts without its data.
     pub(super) fn claim_data(&mut self, service: &Service, node: NodeId) -> Result<(), ProjectError> {
         if self.data_of(service).iter().any(|(_, place)| *place != node) {
             return Err(invalid(format!("the data of {} is on another node", service.name)));
@@ -132,94 +165,113 @@ impl Project {
         Ok(())
     }
 
+    /// Adds a container to the current run of a service, or to a new run.
     fn add(
         &mut self,
         around: &mut Surroundings<'_>,
         service: &Service,
-        place: (NodeId, String),
+        node: NodeId,
+        why: String,
         trial: Option<Trial>,
     ) -> Result<(), ProjectError> {
-        if around.has_job(&self.name) && !service.container.named_volumes().is_empty() {
+        if around.has_job(&self.name) && service.uses_volumes() {
             return Err(ProjectError::Busy);
         }
-        self.claim_data(service, place.0)?;
+        self.claim_data(service, node)?;
+
         let run = current_run(self, service, around.operations.of_project(&self.name)).map(|run| run.run);
-        let container = around.with_present_volumes(&self.name, service.container.clone());
-        let new = || {
-            // It only decides whether the first container has a number.
-            let copies = if let Copies::Replicas(count) = service.declared_copies() { count } else { 2 };
-            let spec = RunSpec {
-                container,
-                name: Some(service.container_name.clone()),
-                copies,
-                upkeep: Upkeep::Keep,
-            };
-            (self.name.clone(), spec, service.places.clone())
+        let spec = RunSpec {
+            container: around.with_present_volumes(&self.name, service.container.clone()),
+            name: Some(service.container_name.clone()),
+            // This count only decides whether the name of the first container has a number.
+            copies: match service.declared_copies() {
+                Copies::Replicas(count) => count,
+                Copies::Global => 2,
+            },
+            upkeep: Upkeep::Keep,
         };
-        let occasion: Occasion = around.occasion;
-        let copy = around.operations.add_copy(run, new, occasion)?;
+        let new_run = || (self.name.clone(), spec, service.places.clone());
+        let copy = around.operations.add_copy(run, new_run, around.occasion)?;
+
+        // The copy may have got the id of a released one.
         self.trials.remove(&copy);
-        self.trials.extend(trial.map(|trial| (copy, trial)));
-        Ok(around.operations.place_copy(copy, place, occasion)?)
+        if let Some(trial) = trial {
+            self.trials.insert(copy, trial);
+        }
+        Ok(around.operations.place_copy(copy, (node, why), around.occasion)?)
     }
 
+    /// Gives up a copy, whose host then removes the container.
     pub(super) fn release(
         &mut self,
         around: &mut Surroundings<'_>,
         copy: CopyId,
     ) -> Result<(), ProjectError> {
         let run = around.operations.kept_run(copy.run).filter(|run| run.session == self.name);
-        if run.is_some_and(|run| !run.volumes().is_empty()) && around.has_job(&self.name) {
+        if run.is_some_and(|run| run.uses_volumes()) && around.has_job(&self.name) {
             return Err(ProjectError::Busy);
         }
+
         if let Some(released) = run.and_then(|run| run.copies.get(copy.copy as usize)) {
-            let is_awaited = self.phase.is_rolling() || self.phase == Phase::Removed || self.is_exclusive();
-            self.vacated.extend(is_awaited.then_some(released.node));
+            let waits_until_it_is_gone =
+                self.phase.is_rolling() || self.phase == Phase::Removed || self.is_exclusive();
+            if waits_until_it_is_gone {
+                self.vacated.insert(released.node);
+            }
             around.operations.release_copy(copy, around.occasion);
         }
         self.trials.remove(&copy);
         Ok(())
     }
 
+    /// Rolls the deploy back if it can and should. Otherwise it goes on without the failed service.
     fn fail(&mut self, mut failure: Failure, rolls_back: bool, id: OperationId) {
         clip(&mut failure.why, WHY_BYTES_MAX);
         clip(&mut failure.output, OUTPUT_BYTES_MAX);
-        match self.previous.clone().filter(|_| rolls_back && self.phase == Phase::Deploying) {
-            Some(previous) => {
-                longshore_core::mutant!("roll-back-in-name-only" => return self.phase = Phase::RolledBack);
-                self.take_policies(&previous, id);
-                (self.phase, self.services, self.failure) = (Phase::RollingBack, previous, Some(failure));
-                self.unready.clear();
-                self.forget_startup_failures();
-            }
+
+        if rolls_back
+            && self.phase == Phase::Deploying
+            && let Some(previous) = self.previous.clone()
+        {
+            self.roll_back(previous, failure, id);
+        } else if self.is_starting() && !self.phase.is_rolling() {
             // A move or a failover does not change how the last deploy has ended.
-            None if self.is_starting() && !self.phase.is_rolling() => self.note_startup_failure(&failure),
-            None if self.service(&failure.service).is_some() => {
-                self.note_startup_failure(&failure);
-                self.unready.insert(failure.service.clone());
-                if self.failure.as_ref().is_none_or(|first| self.is_optional(&first.service)) {
-                    self.failure = Some(failure);
-                }
-            }
-            None => {}
+            self.note_startup_failure(&failure);
+        } else if self.service(&failure.service).is_some() {
+            self.give_up_service(failure);
         }
     }
 
+    /// Makes the services of the last good deploy the goal again.
+    fn roll_back(&mut self, previous: Vec<Service>, failure: Failure, id: OperationId) {
+        longshore_core::mutant!("roll-back-in-name-only" => return self.phase = Phase::RolledBack);
+        self.take_policies(&previous, id);
+        self.phase = Phase::RollingBack;
+        self.services = previous;
+        self.failure = Some(failure);
+        self.unready.clear();
+        self.forget_startup_failures();
+    }
+
+    fn give_up_service(&mut self, failure: Failure) {
+        self.note_startup_failure(&failure);
+        self.unready.insert(failure.service.clone());
+        // The first failure explains the deploy's result, unless its service is optional.
+        if self.failure.as_ref().is_none_or(|first| self.is_optional(&first.service)) {
+            self.failure = Some(failure);
+        }
+    }
+
+    /// Ends a deploy, its rollback, or a removal.
     fn finish(&mut self) {
-        let lacks = |name: &String| self.unready.contains(name) && !self.is_optional(name);
-        let is_complete = !self.unready.iter().any(lacks);
+        let is_complete = !self.unready.iter().any(|name| self.lacks_required(name));
         if self.phase == Phase::Deploying {
-            let mut proven: Vec<Service> = Vec::new();
-            for service in &self.services {
-                let has_needs =
-                    service.needs.iter().all(|(name, _)| proven.iter().any(|it| it.name == *name));
-                let is_ready = has_needs && !lacks(&service.name);
-                proven.extend((is_ready || self.previous.is_some()).then(|| service.clone()));
-            }
-            self.previous = (!proven.is_empty()).then_some(proven);
+            self.previous = Some(self.services_to_return_to());
             self.forget_replaced_jobs();
             self.forget_other_hooks();
         }
+        self.previous.take_if(|services| services.is_empty());
+
         self.phase = match self.phase {
             phase if phase.is_rolling() && !is_complete => Phase::Incomplete,
             Phase::Deploying => Phase::Deployed,
@@ -229,10 +281,34 @@ impl Project {
         self.trials.clear();
         self.vacated.clear();
         self.stores.take_over = None;
-        self.previous.take_if(|services| services.is_empty());
+
+        // The services that the project no longer has have lost their containers by now.
         let Self { services, addresses, exposed, listened, .. } = self;
         addresses.retain(|name, _| services.iter().any(|service| service.name == *name));
         listened.retain(|name, _| addresses.contains_key(name));
         exposed.retain(|name, _| addresses.contains_key(name));
+    }
+
+    /// Whether this service has failed, and the project cannot do without it.
+    fn lacks_required(&self, name: &str) -> bool {
+        self.unready.contains(name) && !self.is_optional(name)
+    }
+
+    /// What a later deploy rolls back to, once this one has ended. If this one had no way back
+    /// itself, that is only the services that became ready, with all that they need.
+    fn services_to_return_to(&self) -> Vec<Service> {
+        if self.previous.is_some() {
+            return self.services.clone();
+        }
+
+        let mut ready: Vec<Service> = Vec::new();
+        for service in &self.services {
+            let is_ready = |name: &String| ready.iter().any(|earlier| earlier.name == *name);
+            let are_needs_ready = service.needs.iter().all(|(name, _)| is_ready(name));
+            if are_needs_ready && !self.lacks_required(&service.name) {
+                ready.push(service.clone());
+            }
+        }
+        ready
     }
 }

@@ -1,6 +1,9 @@
 //! What the containers of a project have written outside named volumes, and the take-over of a
 //! project from Compose. Since release 0.15.0.
 //!
+//! A *spot* is an anonymous volume or a writable relative path. Once a container has written to it,
+//! it becomes a *store*, which counts as a named volume.
+//!
 //! Only a host can see a write, so it reports one. The record then gives the store to the services
 //! and to their runs, whose containers have it already and keep running.
 
@@ -20,17 +23,19 @@ use crate::sessions::{Retained, Session, VolumePlaces, is_external};
 /// Most bytes of a target, a path, or the name of a volume.
 const TEXT_BYTES_MAX: usize = 1_000;
 
-/// A spot of a project. Anonymous volumes belong to a service; the service of a folder is empty.
+/// The name of a service, and a spot. Folders belong to the whole project, so their name is empty.
 pub type ProjectSpot = (String, Spot);
 
-/// A part of a project's record.
+/// What a project's record knows about its spots: anonymous volumes and writable relative paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Stores {
-    /// With the names that their volumes had before any restore.
+    /// The spots with data, each with the name that its volume had before any restore.
     pub written: BTreeMap<ProjectSpot, String>,
-    /// Written to by replicas, or on another host than that of the project's data.
+    /// The spots whose data cannot pin the project: replicas have written to them, or a container
+    /// on another host than that of the project's data.
     pub local: BTreeSet<ProjectSpot>,
-    /// All that are meant for data, or have some. Redis, for one, first writes when it is stopped.
+    /// The spots that have data, or are meant for it: Redis first writes when it is stopped. An old
+    /// and a new container must not use them at once.
     pub exclusive: BTreeSet<ProjectSpot>,
     /// The folders whose data began in the user's own folder. That is no source of files any more.
     pub began_in_place: BTreeSet<String>,
@@ -44,7 +49,7 @@ pub struct SpotReport {
     pub service: String,
     pub store: Store,
     pub is_written: bool,
-    /// It is the user's own folder.
+    /// The spot is the user's own folder, and no copy of it.
     pub is_in_place: bool,
 }
 
@@ -59,12 +64,25 @@ pub enum Handover {
 
 /// The key of a service's spot in [`Stores`].
 pub fn spot_of(service: &str, spot: &Spot) -> ProjectSpot {
-    (if matches!(spot, Spot::Volume(_)) { service } else { "" }.to_owned(), spot.clone())
+    let owner = match spot {
+        Spot::Volume(_) => service,
+        Spot::Folder(_) => "",
+    };
+    (owner.to_owned(), spot.clone())
 }
 
-fn uses(container: &ContainerSpec, (service, spot): &ProjectSpot) -> bool {
-    let is_its = |own: &str| service.is_empty() || own == service;
-    container.service.as_ref().is_some_and(|setup| is_its(&setup.service)) && container.has_spot(spot)
+/// Whether the container of a service mounts this spot.
+fn uses(container: &ContainerSpec, key: &ProjectSpot) -> bool {
+    let (owner, spot) = key;
+    let Some(setup) = &container.service else { return false };
+    (owner.is_empty() || setup.service == *owner) && container.has_spot(spot)
+}
+
+impl SpotReport {
+    fn is_within_limits(&self) -> bool {
+        let (Spot::Volume(path) | Spot::Folder(path)) = &self.store.spot;
+        [&self.service, path, &self.store.volume].iter().all(|text| text.len() <= TEXT_BYTES_MAX)
+    }
 }
 
 impl Service {
@@ -81,29 +99,43 @@ impl Service {
 impl Stores {
     /// Gives a service its stores, and takes those away that it does not mount any more.
     pub fn give_to(&self, service: &mut Service) {
-        let is_used = |key: &&ProjectSpot| uses(&service.container, key);
-        let stored = self.written.iter().filter(|(key, _)| is_used(key) && service.can_store(&key.1));
-        let stores = stored.map(|((_, spot), volume)| Store { spot: spot.clone(), volume: volume.clone() });
-        let stores = stores.collect();
-        let exclusive = self.exclusive.iter().filter(is_used).map(|(_, spot)| spot.clone()).collect();
+        let mut stores = Vec::new();
+        for (key, volume) in &self.written {
+            let (_, spot) = key;
+            if uses(&service.container, key) && service.can_store(spot) {
+                stores.push(Store { spot: spot.clone(), volume: volume.clone() });
+            }
+        }
+        let used = self.exclusive.iter().filter(|key| uses(&service.container, key));
+        let exclusive = used.map(|(_, spot)| spot.clone()).collect();
+
         if let Some(setup) = &mut service.container.service {
-            (setup.data.stores, setup.data.exclusive) = (stores, exclusive);
+            setup.data.stores = stores;
+            setup.data.exclusive = exclusive;
         }
     }
 
-    /// Adds the folders that are data from the start, or that a recovery point has replaced.
+    /// Makes stores of the folders that are data from the start, or that a restore has replaced.
     pub fn declare(&mut self, services: &[Service], session: Option<&Session>) {
-        for setup in services.iter().filter(|it| it.copies != Copies::Global).map(Service::setup) {
+        for service in services.iter().filter(|service| service.copies != Copies::Global) {
+            let setup = service.setup();
             for source in &setup.data.sources {
                 let volume = folder_volume(&setup.project, &source.path);
-                if source.is_data || session.is_some_and(|it| it.volumes.contains_key(&volume)) {
-                    self.written.entry(spot_of("", &Spot::Folder(source.path.clone()))).or_insert(volume);
-                    self.began_in_place.extend(source.in_place.as_ref().map(|_| source.path.clone()));
+                let is_restored = session.is_some_and(|session| session.volumes.contains_key(&volume));
+                if !source.is_data && !is_restored {
+                    continue;
+                }
+
+                let key = spot_of(&service.name, &Spot::Folder(source.path.clone()));
+                self.written.entry(key).or_insert(volume);
+                if source.in_place.is_some() {
+                    self.began_in_place.insert(source.path.clone());
                 }
             }
         }
     }
 
+    /// The number of spots that count towards [`PINS_MAX`].
     pub(super) fn len(&self) -> usize {
         self.written.len().max(self.exclusive.len())
     }
@@ -136,108 +168,138 @@ impl Project {
         match (self.phase, self.stores.take_over) {
             (Phase::Deploying, Some(_)) => Some(Handover::Stop),
             _ if self.services.is_empty() => Some(Handover::Return),
-            (phase, _) => (!phase.is_rolling()).then_some(Handover::Remove),
+            // A rollback may still need them.
+            (phase, _) if phase.is_rolling() => None,
+            _ => Some(Handover::Remove),
         }
     }
 
-    /// The data of a service of which each container or host has its own, in words.
+    /// Describes the data of a service that pins nothing, since each container or host has its own.
     pub fn local_data(&self, service: &Service) -> Vec<String> {
         let setup = service.setup();
         let is_local = |spot: &&Spot| {
             let key = spot_of(&service.name, spot);
             let is_written = self.stores.local.contains(&key) || self.stores.written.contains_key(&key);
-            is_written && setup.data.volume_at(spot).is_none() && setup.writes_to(spot)
+            let is_store = setup.data.volume_at(spot).is_some();
+            is_written && !is_store && setup.writes_to(spot)
         };
-        let local = setup.data.exclusive.iter().filter(is_local).map(ToString::to_string);
-        let own = setup.loose_volumes.iter().filter(|_| service.copies == Copies::Global);
-        local.chain(own.map(|volume| format!("the volume {volume}"))).collect()
+
+        let mut local = Vec::from_iter(setup.data.exclusive.iter().filter(is_local).map(ToString::to_string));
+        if service.copies == Copies::Global {
+            local.extend(setup.loose_volumes.iter().map(|volume| format!("the volume {volume}")));
+        }
+        local
     }
 
     /// Whether a report of `node` would change the record.
     pub fn is_news(&self, report: &SpotReport, node: NodeId, runs: &[Kept]) -> bool {
-        let (key, stores) = (spot_of(&report.service, &report.store.spot), &self.stores);
-        match report.is_written {
-            _ if stores.written.contains_key(&key) => false,
-            true => !stores.local.contains(&key) || self.can_store(&key, node, runs.iter()),
-            false => !stores.exclusive.contains(&key),
+        let key = spot_of(&report.service, &report.store.spot);
+        if self.stores.written.contains_key(&key) {
+            return false;
         }
+        if !report.is_written {
+            return !self.stores.exclusive.contains(&key);
+        }
+        !self.stores.local.contains(&key) || self.can_store(&key, node, runs.iter())
     }
 
-    /// Whether a spot can tie the project to `node`: all that uses it is there, and no other data is
-    /// elsewhere.
+    /// Whether a spot can tie the project to `node`: all containers that use it are there, and the
+    /// project has no data elsewhere.
     fn can_store<'a>(&self, key: &ProjectSpot, node: NodeId, runs: impl Iterator<Item = &'a Kept>) -> bool {
-        let users = || self.services.iter().filter(|it| uses(&it.container, key) && it.can_store(&key.1));
-        let is_user = |name: &str| users().any(|it| it.name == name);
-        let mut copies = runs
-            .filter(|run| run.service().is_some_and(|setup| is_user(&setup.service)))
-            .flat_map(|run| run.wanted());
-        users().next().is_some()
-            && copies.all(|(_, copy)| copy.node == node)
-            && self.pins().values().all(|place| *place == node)
+        let (_, spot) = key;
+        let is_user = |service: &&Service| uses(&service.container, key) && service.can_store(spot);
+        let users = Vec::from_iter(self.services.iter().filter(is_user));
+        if users.is_empty() {
+            return false;
+        }
+
+        let runs_of_users = runs.filter(|run| users.iter().any(|user| run.is_of(&user.name)));
+        let are_all_there = runs_of_users.flat_map(|run| run.wanted()).all(|(_, copy)| copy.node == node);
+        are_all_there && self.pins().values().all(|place| *place == node)
     }
 
+    /// Records what `node` has seen at the spots of its containers.
     pub(super) fn note_reports(
         &mut self,
         around: &mut Surroundings<'_>,
         node: NodeId,
         reports: Vec<SpotReport>,
     ) -> Result<(), ProjectError> {
-        let session = around.sessions.get(&self.name);
         if around.has_job(&self.name) {
             return Err(ProjectError::Busy);
         }
-        let is_short = |SpotReport { service, store: Store { spot, volume }, .. }: &SpotReport| {
-            let (Spot::Volume(text) | Spot::Folder(text)) = spot;
-            [service, text, volume].iter().all(|it| it.len() <= TEXT_BYTES_MAX)
-        };
-        if self.stores.len() + reports.len() > PINS_MAX || !reports.iter().all(is_short) {
+        if self.stores.len() + reports.len() > PINS_MAX || !reports.iter().all(SpotReport::is_within_limits) {
             return Err(invalid("a project can have 512 volumes and folders, with paths of 1,000 bytes"));
         }
-        for SpotReport { service, store: Store { spot, volume }, is_written, is_in_place } in reports {
-            let key = spot_of(&service, &spot);
-            self.stores.exclusive.insert(key.clone());
-            if !is_written || self.stores.written.contains_key(&key) {
-                continue;
-            }
-            if !self.can_store(&key, node, around.operations.of_project(&self.name)) {
-                self.stores.local.insert(key);
-                continue;
-            }
-            let given = session.map_or(&*volume, |session| session.given_name(&volume)).to_owned();
-            if let (Spot::Folder(path), true) = (spot, is_in_place) {
-                self.stores.began_in_place.insert(path);
-            }
-            self.data.insert(Pin::of_volume(&given), node);
-            self.stores.local.remove(&key);
-            self.stores.written.insert(key, given);
+
+        for report in reports {
+            self.note_report(around, node, report);
         }
         self.edits += 1;
-        self.share_stores(around.operations, session);
+        self.share_stores(around.operations, around.sessions.get(&self.name));
         Ok(())
+    }
+
+    /// The first write to a spot makes it a store on `node`, if it can be one.
+    fn note_report(&mut self, around: &Surroundings<'_>, node: NodeId, report: SpotReport) {
+        let Store { spot, volume } = report.store;
+        let key = spot_of(&report.service, &spot);
+        self.stores.exclusive.insert(key.clone());
+        if !report.is_written || self.stores.written.contains_key(&key) {
+            return;
+        }
+        if !self.can_store(&key, node, around.operations.of_project(&self.name)) {
+            self.stores.local.insert(key);
+            return;
+        }
+
+        if let Spot::Folder(path) = spot
+            && report.is_in_place
+        {
+            self.stores.began_in_place.insert(path);
+        }
+
+        // The host knows the volume by its name on the engine, which a restore may have changed.
+        let session = around.sessions.get(&self.name);
+        let given = session.map_or(volume.as_str(), |session| session.given_name(&volume)).to_owned();
+        self.data.insert(Pin::of_volume(&given), node);
+        self.stores.local.remove(&key);
+        self.stores.written.insert(key, given);
     }
 
     /// Lets record, services and runs agree on the stores. A restore may have brought runs with
     /// fewer stores, or with more.
     pub(crate) fn share_stores(&mut self, operations: &mut Operations, session: Option<&Session>) {
+        self.take_stores_of_runs(operations, session);
+        for service in self.services.iter_mut().chain(self.previous.iter_mut().flatten()) {
+            self.stores.give_to(service);
+        }
+        for container in operations.containers_of_project(&self.name) {
+            self.add_missing_stores(container, session);
+        }
+    }
+
+    fn take_stores_of_runs(&mut self, operations: &Operations, session: Option<&Session>) {
         for setup in operations.of_project(&self.name).filter_map(|run| run.service()) {
             for Store { spot, volume } in &setup.data.stores {
-                let given = session.map_or(&**volume, |session| session.given_name(volume));
+                let given = session.map_or(volume.as_str(), |session| session.given_name(volume));
                 self.stores.written.entry(spot_of(&setup.service, spot)).or_insert_with(|| given.to_owned());
             }
         }
-        let Self { services, previous, stores, name, .. } = self;
-        services.iter_mut().chain(previous.iter_mut().flatten()).for_each(|it| stores.give_to(it));
-        for container in operations.containers_of_project(name) {
-            let service = container.service.as_ref().map(|setup| &setup.service);
-            let service = services.iter().find(|it| Some(&it.name) == service);
-            let mut lacking = service.map(|it| it.setup().data.stores.clone()).unwrap_or_default();
-            lacking.retain(|store| container.has_spot(&store.spot));
-            let Some(setup) = &mut container.service else { continue };
-            lacking.retain(|store| setup.data.volume_at(&store.spot).is_none());
-            for Store { spot, volume } in lacking {
-                let volume = session.and_then(|it| it.volumes.get(&volume)).cloned().unwrap_or(volume);
-                setup.data.stores.push(Store { spot, volume });
-            }
+    }
+
+    /// Gives the container of a run those stores of its service that it mounts, but does not list.
+    fn add_missing_stores(&self, container: &mut ContainerSpec, session: Option<&Session>) {
+        let Some(setup) = &container.service else { return };
+        let Some(service) = self.service(&setup.service) else { return };
+        let mut missing = service.setup().data.stores.clone();
+        missing
+            .retain(|store| container.has_spot(&store.spot) && setup.data.volume_at(&store.spot).is_none());
+
+        let Some(setup) = &mut container.service else { return };
+        for Store { spot, volume: given } in missing {
+            let on_engine = session.map_or(given.as_str(), |session| session.engine_name(&given));
+            setup.data.stores.push(Store { spot, volume: on_engine.to_owned() });
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::sessions::Step;
 
 /// Most encoded bytes of a survey. One command holds it beside the services.
 const SURVEY_BYTES_MAX: usize = 384 << 10;
-/// Log shippers read it, and each engine fills its own.
+/// Log shippers mount this folder. Each engine fills its own, so no host can lack it.
 const ENGINE_FOLDER: &str = "/var/lib/docker";
 
 /// What a host has at an absolute path, from the least to the most.
@@ -42,22 +42,23 @@ pub type PathAnswers = BTreeMap<NodeId, BTreeMap<String, PathContent>>;
 /// A path that a container must find on its host.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct NeededPath {
-    /// With [`PathContent::EmptyFolder`], anything will do that exists.
+    /// What must be there. With [`PathContent::EmptyFolder`], anything that exists will do.
     pub content: PathContent,
     /// The hosts that had it when they last answered.
     pub hosts: BTreeSet<NodeId>,
 }
 
-/// A part of a project's record.
+/// What a project needs on its hosts outside recovery points, and which hosts have it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct HostSurvey {
-    /// Also the [external networks](super::surveyed_network).
+    /// By absolute path. The [external networks](super::surveyed_network) have keys here too.
     pub paths: BTreeMap<String, NeededPath>,
     /// The volumes of other containers with the project's label, or on its networks.
     pub foreign_volumes: BTreeSet<String>,
 }
 
 impl PathContent {
+    /// Whether a host with this content can run a container that needs `needed`.
     fn serves_as(self, needed: Self) -> bool {
         match self {
             Self::Unknown => true,
@@ -86,7 +87,7 @@ impl Service {
         mounts.any(|mount| mount.path.ends_with("/docker.sock") && !self.is_disposable(mount.path))
     }
 
-    /// The paths that hosts are asked about. A global service means those of each host.
+    /// The paths that hosts are asked about. A global service has none: it means each host's own.
     pub fn surveyed_paths(&self) -> impl Iterator<Item = HostPath<'_>> {
         let is_surveyed = self.copies != Copies::Global && self.needs_image();
         self.container.host_paths().filter(move |mount| {
@@ -94,7 +95,8 @@ impl Service {
         })
     }
 
-    /// A writable path pins instead.
+    /// Whether the service reads files at this path that another host may lack. A writable path
+    /// pins the service instead.
     fn needs_content(&self, HostPath { path, is_writable }: HostPath<'_>) -> bool {
         let is_of_the_system = !can_have_data(path) || Path::new(path).starts_with(ENGINE_FOLDER);
         !is_writable && !is_of_the_system && !self.is_disposable(path)
@@ -139,41 +141,61 @@ impl Project {
         paths.chain(self.services.iter().flat_map(Service::network_keys)).collect()
     }
 
-    /// Its survey after these answers. `fleet`: all members.
+    /// The project's survey after these answers of hosts. `fleet`: all members.
     pub fn survey_after(&self, runs: &[Kept], fleet: &[Candidate], answers: &PathAnswers) -> HostSurvey {
         let members = BTreeSet::from_iter(fleet.iter().map(|member| member.node));
+
+        let mut survey = HostSurvey::default();
+        for (path, content) in self.needed_contents(runs, fleet, &members, answers) {
+            // A member that has not answered still has what it had, if the same is needed.
+            let hosts = match self.survey.paths.get(&path) {
+                Some(earlier) if earlier.content == content => &earlier.hosts & &members,
+                _ => BTreeSet::new(),
+            };
+            survey.paths.insert(path, NeededPath { content, hosts });
+        }
+        survey.note(answers);
+
+        if self.services.iter().any(Service::starts_containers) {
+            survey.foreign_volumes.clone_from(&self.survey.foreign_volumes);
+        }
+        survey
+    }
+
+    /// What a host must have at each path to run the project's services.
+    fn needed_contents(
+        &self,
+        runs: &[Kept],
+        fleet: &[Candidate],
+        members: &BTreeSet<NodeId>,
+        answers: &PathAnswers,
+    ) -> BTreeMap<String, PathContent> {
         let mut contents = self.needed_networks(answers);
         for service in &self.services {
             for mount in service.surveyed_paths() {
                 let mut hosts = self.reference_hosts(service, mount.path, runs, fleet);
                 // A host whose disk has died must not make the path needless while others have it.
-                let had_it = self.survey.paths.get(mount.path).filter(|it| it.content >= PathContent::File);
-                hosts.extend(had_it.iter().flat_map(|needed| needed.hosts.intersection(&members)));
+                if let Some(earlier) = self.survey.paths.get(mount.path)
+                    && earlier.content >= PathContent::File
+                {
+                    hosts.extend(earlier.hosts.intersection(members));
+                }
+
                 let found = self.content_on(&hosts, mount.path, answers);
-                let content = if service.needs_content(mount) && found >= PathContent::File {
+                let needed = if service.needs_content(mount) && found >= PathContent::File {
                     found
                 } else if service.container.requires_path(mount.path) {
                     PathContent::EmptyFolder
                 } else {
                     continue;
                 };
-                let most = contents.entry(mount.path.to_owned()).or_insert(content);
-                *most = content.max(*most);
+
+                // Several services may mount one path.
+                let most = contents.entry(mount.path.to_owned()).or_insert(needed);
+                *most = needed.max(*most);
             }
         }
-
-        let needed = |(path, content): (String, PathContent)| {
-            let earlier = self.survey.paths.get(&path).filter(|earlier| earlier.content == content);
-            let hosts = earlier.map(|earlier| &earlier.hosts & &members).unwrap_or_default();
-            (path, NeededPath { content, hosts })
-        };
-        let mut survey =
-            HostSurvey { paths: contents.into_iter().map(needed).collect(), ..HostSurvey::default() };
-        survey.note(answers);
-        if self.services.iter().any(Service::starts_containers) {
-            survey.foreign_volumes.clone_from(&self.survey.foreign_volumes);
-        }
-        survey
+        contents
     }
 
     /// The hosts that show what a service expects at a path: those on which it has mounted the
@@ -185,13 +207,15 @@ impl Project {
         runs: &[Kept],
         fleet: &[Candidate],
     ) -> Vec<NodeId> {
-        let mounts_it = |run: &&Kept| run.spec.container.host_paths().any(|mount| mount.path == path);
-        let copies =
-            runs.iter().filter(|run| run.is_of(&service.name)).filter(mounts_it).flat_map(Kept::wanted);
-        let present = Vec::from_iter(copies.filter(|(_, copy)| copy.is_placed()).map(|(_, copy)| copy.node));
+        let mounts_path = |run: &Kept| run.spec.container.host_paths().any(|mount| mount.path == path);
+        let mounting_runs = runs.iter().filter(|run| run.is_of(&service.name) && mounts_path(run));
+        let copies = mounting_runs.flat_map(Kept::wanted).map(|(_, copy)| copy);
+        let present = Vec::from_iter(copies.filter(|copy| copy.is_placed()).map(|copy| copy.node));
         if !present.is_empty() {
             return present;
         }
+
+        // The service has no container with this path yet.
         match self.intended_home() {
             Some(home) if !service.is_spread(&self.services) => vec![home],
             _ => fleet.iter().filter(|host| host.meets(&service.places)).map(|host| host.node).collect(),
@@ -201,8 +225,8 @@ impl Project {
     /// The most that one of these hosts has at a path. For a silent host, the record counts.
     pub(super) fn content_on(&self, hosts: &[NodeId], path: &str, answers: &PathAnswers) -> PathContent {
         let recorded = self.survey.paths.get(path).map_or(PathContent::Unknown, |needed| needed.content);
-        let content = |node| answers.get(node).and_then(|all| all.get(path)).copied().unwrap_or(recorded);
-        hosts.iter().map(content).max().unwrap_or(recorded)
+        let answer_of = |node: &NodeId| answers.get(node)?.get(path).copied();
+        hosts.iter().map(|node| answer_of(node).unwrap_or(recorded)).max().unwrap_or(recorded)
     }
 
     /// The host of its data, or else its home. A new project has data before it has a home.
@@ -210,7 +234,7 @@ impl Project {
         self.pins().into_values().next().or(self.home)
     }
 
-    /// Until its switch, a job relies on the survey with which its target was chosen.
+    /// Stores a survey that was made for the record as of `edits`.
     pub(super) fn take_survey(
         &mut self,
         around: &Surroundings<'_>,
@@ -218,7 +242,9 @@ impl Project {
         survey: HostSurvey,
     ) -> Result<(), ProjectError> {
         survey.check()?;
-        let job = around.sessions.get(&self.name).and_then(|session| session.job.as_ref());
+
+        // Until its switch, a data job relies on the survey with which its target was chosen.
+        let job = around.data_job(&self.name);
         if job.is_some_and(|job| job.task.steps().contains(&Step::Switch) && job.step != Step::Verify) {
             return Err(ProjectError::Busy);
         }
@@ -230,10 +256,14 @@ impl Project {
         Ok(())
     }
 
+    /// Stores a survey, and drops a standby that lacks a path which it would need in a failover.
     pub(super) fn set_survey(&mut self, survey: HostSurvey) {
-        let mut at_home = self.services.iter().filter(|service| !service.is_spread(&self.services));
-        self.standby
-            .take_if(|standby| at_home.any(|service| survey.missing(service, standby.node).next().is_some()));
+        if let Some(standby) = self.standby {
+            let mut at_home = self.services.iter().filter(|service| !service.is_spread(&self.services));
+            if at_home.any(|service| survey.missing(service, standby.node).next().is_some()) {
+                self.standby = None;
+            }
+        }
         *self.survey = survey;
     }
 
@@ -241,7 +271,9 @@ impl Project {
     pub(super) fn share_required_paths(&self, operations: &mut Operations) {
         for container in operations.containers_of_project(&self.name) {
             let version = container.service.as_ref().map(|setup| setup.version);
-            let Some(same) = self.services.iter().find(|it| Some(it.version()) == version) else { continue };
+            let Some(same) = self.services.iter().find(|service| Some(service.version()) == version) else {
+                continue;
+            };
             match same.container.labels.get(REQUIRED_PATHS_LABEL) {
                 Some(paths) => container.labels.insert(REQUIRED_PATHS_LABEL.to_owned(), paths.clone()),
                 None => container.labels.remove(REQUIRED_PATHS_LABEL),
@@ -249,21 +281,23 @@ impl Project {
         }
     }
 
-    /// The paths that pin it although all their mounts have `backup: false`.
+    /// The paths that pin the project although all their mounts have `backup: false`.
     pub fn disposable_pins(&self) -> Vec<Pin> {
+        let is_lasting = |pin: &Pin| self.services.iter().any(|service| service.lasting_pins().contains(pin));
         let marked = self.services.iter().flat_map(|service| &service.setup().data.unsaved);
-        let pins = marked.map(|path| Pin::Folder(path.clone())).filter(|pin| self.data.contains_key(pin));
-        pins.filter(|pin| !self.services.iter().any(|service| service.lasting_pins().contains(pin))).collect()
+        let pins = marked.map(|path| Pin::Folder(path.clone()));
+        pins.filter(|pin| self.data.contains_key(pin) && !is_lasting(pin)).collect()
     }
 
-    /// Such paths stay among [`Service::pins`], so that two containers never write to them at once.
+    /// Frees the project from the host of its paths with `backup: false`. They stay among
+    /// [`Service::pins`], so that two containers never write to them at once.
     pub(crate) fn unpin_disposable_paths(&mut self) {
         for pin in self.disposable_pins() {
             self.data.remove(&pin);
         }
     }
 
-    /// The folders that pin it and that no recovery point can have, with their hosts.
+    /// The folders that pin the project and that no recovery point can have, with their hosts.
     pub(crate) fn unsaved_folders(&self) -> BTreeMap<Pin, NodeId> {
         let stored = BTreeSet::from_iter(self.stores.written.values().map(|volume| Pin::of_volume(volume)));
         let mut pins = self.pins();
@@ -271,7 +305,8 @@ impl Project {
         pins
     }
 
-    /// Lets it use those folders as its new host has them. `None`: the plan chooses that host.
+    /// Gives up the content of the [unsaved folders](Self::unsaved_folders): the project uses what
+    /// its new host has at those paths. `None`: the planner chooses that host.
     pub(crate) fn follow_paths(&mut self, home: Option<NodeId>) {
         for pin in self.unsaved_folders().into_keys() {
             match home {

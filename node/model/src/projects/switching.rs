@@ -20,7 +20,6 @@ use super::scaling::keep_replicas;
 use super::service::{Pin, Service};
 use super::startup::Startup;
 use super::table::{Projects, Surroundings};
-use crate::blocks::{BlockError, BlockReader, BlockWriter};
 use crate::operations::{CopyId, Kept, Operations, SessionId, UpkeepChange};
 use crate::sessions::{DataJob, JobId, Session, Step, Task};
 
@@ -31,24 +30,28 @@ const REPLACED_MAX: usize = 32;
 /// Why the group keeps a [`SavedProject`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
 pub(super) enum Slot {
-    /// This job is about to switch to it.
+    /// This job will deploy the project when it switches the volumes.
     Staged(JobId),
-    /// It was replaced when the session had this number of switches.
+    /// An undo can bring the project back. It ran when the session had this number of switches.
     Replaced(u32),
 }
 
 /// By project. No inner map is empty.
 pub(super) type SavedProjects = BTreeMap<SessionId, BTreeMap<Slot, SavedProject>>;
 
-/// What a command that may switch finds before it.
+/// The state just before a command that may switch a project's volumes.
 pub(crate) struct BeforeSwitch {
     pub(crate) job: DataJob,
+    /// How often the session has switched so far.
     switches: u32,
+    /// What runs now. `None`: the project is not deployed.
     present: Option<SavedProject>,
+    /// What should run afterwards. `None`: the job brings no services.
     wanted: Option<SavedProject>,
 }
 
 impl Projects {
+    /// Keeps the services that the job `id` will deploy at its switch.
     pub(super) fn stage(
         &mut self,
         around: &Surroundings<'_>,
@@ -56,15 +59,16 @@ impl Projects {
         id: JobId,
         saved: SavedProject,
     ) -> ProjectReply {
-        let job = around.sessions.get(name).and_then(|session| session.job.as_ref());
-        job.filter(|job| job.id == id).ok_or(ProjectError::Outdated)?;
+        if around.data_job(name).is_none_or(|job| job.id != id) {
+            return Err(ProjectError::Outdated);
+        }
         self.check_saved(around.operations, name, &saved)?;
 
         self.saved.entry(name.clone()).or_default().insert(Slot::Staged(id), saved);
         Ok(self.get(name).map_or(0, |project| project.revision))
     }
 
-    /// The checks and limits of a deploy.
+    /// Applies the checks and limits of a deploy to saved services.
     fn check_saved(
         &self,
         operations: &Operations,
@@ -85,7 +89,7 @@ impl Projects {
         self.saved.get(name)?.get(&Slot::Replaced(switch))
     }
 
-    /// The same as a record, for the point of a retained generation.
+    /// [`Self::replaced`] as a record without runs, for a recovery point of the replaced volumes.
     pub(super) fn replaced_info(&self, name: &SessionId, switch: u32, now: LogTime) -> Option<ProjectInfo> {
         let saved = self.replaced(name, switch)?;
         let mut project = Project::named(name.clone());
@@ -93,7 +97,7 @@ impl Projects {
         project.services = saved.services_with_stores();
         project.origin.clone_from(&saved.origin);
         project.daily.repository.clone_from(&saved.repository);
-        project.owner.0.clone_from(&saved.owner);
+        *project.owner = saved.owner.clone();
         project.take_progress(saved.clone(), now);
 
         Some(ProjectInfo {
@@ -107,6 +111,8 @@ impl Projects {
         })
     }
 
+    /// Finds the services that should run after the job's switch.
+    ///
     /// # Errors
     /// If the project could not follow the switch. Nothing has changed then.
     pub(crate) fn before_switch(
@@ -147,19 +153,20 @@ impl Projects {
         session: &Session,
         before: BeforeSwitch,
     ) {
-        let BeforeSwitch { job, switches, present, wanted } = before;
+        let BeforeSwitch { job, switches, present, mut wanted } = before;
         let name = &session.name;
-        // The volumes of a project that was down get the services that replace them.
+
+        // An undo needs the services that ran on the old volumes. If the project was down, the
+        // services that replace them must do.
         if let Some(present) = present.or_else(|| wanted.clone()) {
             self.saved.entry(name.clone()).or_default().insert(Slot::Replaced(switches), present);
         }
 
         let taken = job.source.as_ref().map(|point| point.taken);
         let goes_back_in_time = matches!(job.task, Task::Restore | Task::Undo);
-        let wanted = match wanted {
-            None if goes_back_in_time => self.fitted_to_runs(around.operations, session, taken),
-            wanted => wanted,
-        };
+        if wanted.is_none() && goes_back_in_time {
+            wanted = self.fitted_to_runs(around.operations, session, taken);
+        }
         if let Some(saved) = wanted {
             self.deploy_saved(around, name, saved, taken.unwrap_or(around.occasion.now));
         }
@@ -172,8 +179,8 @@ impl Projects {
         project.changed = around.occasion.now;
     }
 
-    /// For data whose project is not known: points and switches of earlier releases have only the
-    /// runs with volumes.
+    /// The present services, with the containers of the restored runs. Points and switches from
+    /// before release 0.26.0 have only those runs, and no services. `taken`: the point's time.
     fn fitted_to_runs(
         &self,
         operations: &Operations,
@@ -182,11 +189,13 @@ impl Projects {
     ) -> Option<SavedProject> {
         let mut project = self.get(&session.name)?.clone();
         let runs = Vec::from_iter(operations.of_project(&session.name));
-        let restored = runs.iter().copied().filter(|run| !run.volumes().is_empty() && !run.is_shelved());
+        let restored = runs.iter().copied().filter(|run| run.uses_volumes() && !run.is_shelved());
 
         project.set_hooks_back(taken);
         project.services = as_restored(&project.services, restored.clone(), session);
         project.previous = None;
+
+        // A job whose run was stopped in the point had done its work on that data.
         for setup in restored.filter(|run| run.stopped).filter_map(Kept::service) {
             if project.is_job(&setup.service) {
                 project.completed.push(setup.version);
@@ -203,7 +212,7 @@ impl Projects {
         saved: SavedProject,
         taken: LogTime,
     ) {
-        let mut project = self.get(name).cloned().unwrap_or_else(|| Project::named(name.clone()));
+        let mut project = self.draft_of(name);
         if project.services.is_empty() {
             project.take_identity(around, &saved);
         }
@@ -219,15 +228,16 @@ impl Projects {
             project.addresses = addresses;
         }
 
-        let from = Provenance { cause: Cause::Restore, ..Provenance::default() };
-        self.begin_with_history(&mut project, around, (services, false), &from);
+        let provenance = Provenance { cause: Cause::Restore, ..Provenance::default() };
+        let abandons_data = false;
+        self.begin_with_history(&mut project, around, services, abandons_data, &provenance);
         project.previous = None;
-        project.standby.iter_mut().for_each(|standby| standby.is_ready = false);
+        project.mark_standby_unready();
         project.take_progress(saved, taken);
-        project.clear_the_way(around);
+        project.end_work_on_replaced_data(around);
+        project.start_restored_runs(around);
 
-        self.records.insert(name.clone(), project.into());
-        self.was_used = true;
+        self.store(project);
     }
 
     /// Drops the saved projects that no job and no undo can ask for.
@@ -238,26 +248,6 @@ impl Projects {
             self.saved.remove(name);
         }
     }
-
-    pub(crate) fn write_saved(&self, out: &mut BlockWriter) {
-        out.record(&(self.saved.values().map(BTreeMap::len).sum::<usize>() as u32));
-        for (name, slots) in &self.saved {
-            slots.iter().for_each(|(slot, saved)| out.record(&(name, slot, saved)));
-        }
-    }
-
-    pub(crate) fn read_saved(&mut self, from: &mut BlockReader<'_>) -> Result<(), BlockError> {
-        let damaged =
-            || BlockError::Invalid("the saved services of a project are truncated or damaged".to_owned());
-        for _ in 0..from.record::<u32>()?.ok_or_else(damaged)? {
-            let (name, slot, saved): (SessionId, Slot, SavedProject) = from.record()?.ok_or_else(damaged)?;
-            if saved.services.iter().any(|service| service.container.service.is_none()) {
-                return Err(damaged());
-            }
-            self.saved.entry(name).or_default().insert(slot, saved);
-        }
-        Ok(())
-    }
 }
 
 impl Slot {
@@ -265,25 +255,28 @@ impl Slot {
         match self {
             Self::Staged(id) => session.job.as_ref().is_some_and(|job| job.id == id),
             Self::Replaced(switch) => {
-                session.generations.retained.iter().rev().take(REPLACED_MAX).any(|it| it.switch == switch)
+                let mut newest = session.generations.retained.iter().rev().take(REPLACED_MAX);
+                newest.any(|generation| generation.switch == switch)
             }
         }
     }
 }
 
 impl Project {
-    /// Lets the next `up` from the project's folder count as an update.
+    /// Takes the saved origin and owner, so that the next `up` from the project's folder counts as
+    /// an update.
     fn take_identity(&mut self, around: &Surroundings<'_>, saved: &SavedProject) {
         self.origin.clone_from(&saved.origin);
         self.daily.repository.clone_from(&saved.repository);
         if self.revision == 0 {
-            self.owner.0.clone_from(&saved.owner);
+            *self.owner = saved.owner.clone();
             self.continuity.begun = around.occasion.now;
         }
     }
 
-    /// Jobs and hooks that the data has seen do not run again. All others do.
+    /// Takes all that belongs to the saved data besides its services. `taken`: the data's time.
     pub(super) fn take_progress(&mut self, saved: SavedProject, taken: LogTime) {
+        // The jobs and hooks that have worked on this data do not run again. All others do.
         self.completed.clear();
         self.continuity.completed_at.clear();
         self.daily.hooks.clear();
@@ -312,59 +305,60 @@ impl Project {
         self.secrets_revision = self.secrets_revision.max(saved.secrets_revision);
     }
 
-    /// Ends the containers that have worked with the replaced data, and makes the restored ones
-    /// due, also if they had crashed.
-    fn clear_the_way(&mut self, around: &mut Surroundings<'_>) {
+    /// Ends the containers that may hold state of the replaced data. The switch itself has replaced
+    /// those with volumes.
+    fn end_work_on_replaced_data(&mut self, around: &mut Surroundings<'_>) {
         self.trials.clear();
         self.cancel_one_offs(around, |_| true);
-        self.release_runs(around, |_, run| run.volumes().is_empty());
+        self.release_runs(around, |_, run| !run.uses_volumes());
+    }
 
+    /// Starts the restored runs that are stopped but should run, such as those that had crashed.
+    fn start_restored_runs(&self, around: &mut Surroundings<'_>) {
         let should_run = |service: &Service| {
             let is_done = self.completed.contains(&service.version()) && self.can_complete(service);
             !is_done && !service.is_on_demand() && !self.daily.stopping.contains(&service.name)
         };
         let is_due = |run: &&Kept| run.stopped && self.service_of(run).is_some_and(should_run);
+
         let due = Vec::from_iter(around.operations.of_project(&self.name).filter(is_due).map(|run| run.run));
         for run in due {
-            let occasion = around.occasion;
-            let started =
-                around.operations.change_upkeep(run, UpkeepChange::Start, occasion.now, occasion.unix_ms);
-            started.expect("the run is kept");
+            around.change_upkeep(run, UpkeepChange::Start);
         }
     }
 
-    /// After a failover to data from before a migration. Upkeep would start these services before
-    /// their `pre_start` has run again.
+    /// After a failover to data from before a migration: releases the containers whose `pre_start`
+    /// must run again. Otherwise the planner would recreate them before it has.
     pub(crate) fn release_unmigrated(&mut self, around: &mut Surroundings<'_>) {
         self.release_runs(around, |project, run| {
             let Some(service) = project.service_of(run) else { return false };
             let is_at_home = !service.is_spread(&project.services);
-            is_at_home && run.volumes().is_empty() && project.owed_hook(service).is_some()
+            is_at_home && !run.uses_volumes() && project.owed_hook(service).is_some()
         });
     }
 
-    fn release_runs(&mut self, around: &mut Surroundings<'_>, is_meant: impl Fn(&Self, &Kept) -> bool) {
-        let runs = around.operations.of_project(&self.name).filter(|run| is_meant(self, run));
-        let copies =
-            runs.flat_map(|run| run.wanted().map(|(copy, _)| CopyId { run: run.run, copy: copy as u32 }));
-        for copy in Vec::from_iter(copies) {
+    /// Releases all copies of the chosen runs, which must have no volumes.
+    fn release_runs(&mut self, around: &mut Surroundings<'_>, is_chosen: impl Fn(&Self, &Kept) -> bool) {
+        let runs = around.operations.of_project(&self.name).filter(|run| is_chosen(self, run));
+        let copies: Vec<CopyId> = runs.flat_map(|run| run.wanted_ids()).collect();
+        for copy in copies {
             // Only a run with volumes can be refused.
             let _ = self.release(around, copy);
         }
     }
 
-    /// The service whose present version a run has.
+    /// The service of a run, if the run has the version that should run.
     fn service_of(&self, run: &Kept) -> Option<&Service> {
         let setup = run.service()?;
         self.service(&setup.service).filter(|service| service.version() == setup.version)
     }
 
-    /// The planner may replace the restored runs at once, so the record must know their host.
+    /// Records `home` as the host of the restored volumes. The planner may replace their runs at
+    /// once, and then only the record tells where they are.
     fn follow_volumes(&mut self, operations: &Operations, session: &Session, home: NodeId) {
         for volume in operations.of_project(&self.name).flat_map(Kept::volumes) {
             self.data.insert(Pin::of_volume(session.given_name(volume)), home);
         }
-        self.home = Some(home);
-        self.standby.take_if(|standby| standby.node == home);
+        self.set_home(home);
     }
 }

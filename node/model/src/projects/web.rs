@@ -26,7 +26,8 @@ pub struct CanaryRules {
     pub errors_max: u16,
 }
 
-/// A part of a service. It does not count for the version, so a new name restarts nothing.
+/// The HTTP settings of a service. They do not count for its version, so a new host name restarts
+/// nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Web {
     pub routes: Vec<Route>,
@@ -37,7 +38,7 @@ pub struct Web {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Requests {
     pub total: u64,
-    /// These two are of the last minute.
+    /// `answered` and `errors` count only the last minute.
     pub answered: u32,
     pub errors: u32,
 }
@@ -46,7 +47,7 @@ pub struct Requests {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Canary {
     pub copy: CopyId,
-    /// From 0. After the last one it has passed.
+    /// The index in [`CanaryRules::steps`]. Beyond the last step, the canary has passed.
     pub step: u8,
     /// The beginning of the step, and [`Requests::total`] then.
     pub since: LogTime,
@@ -55,72 +56,88 @@ pub struct Canary {
     pub idle_steps: u8,
 }
 
-/// Those of the last deploy, by service.
+/// The canaries of the last deploy, by service.
 pub type Canaries = BTreeMap<String, Canary>;
 
 /// What hosts must know of a service with routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct WebRoutes {
     pub routes: Vec<Route>,
-    /// That of the project, for the access log. Since release 0.28.0.
+    /// The project's owner, for the access log. Since release 0.28.0.
     pub owner: Added<String, 2>,
-    /// With its percent of the clients.
+    /// The canary's node, the sub-operation that has started it, and its percent of the clients.
     pub canary: Option<(NodeId, SubOperationId, u8)>,
     /// Nothing serves while an old container finishes its requests.
     pub stops_first: bool,
 }
 
+/// Whether two routes are for the same host name and path.
+pub(super) fn is_same_place(a: &Route, b: &Route) -> bool {
+    a.domain == b.domain && a.path == b.path
+}
+
+/// Whether `shorter` gets the requests for the path of `route` as long as that is missing.
+fn is_above(shorter: &Route, route: &Route) -> bool {
+    shorter.domain == route.domain && route.path.starts_with(&format!("{}/", shorter.path))
+}
+
 impl Project {
-    /// A service that a deploy adds takes no requests from another one until a container of it has
-    /// passed the health gate.
+    /// A service that a deploy adds takes no requests from another one until one of its containers
+    /// has passed the health gate. Removes such routes from `all`.
     pub(super) fn withhold_new_routes(&self, all: &mut [ServiceRoutes], runs: &[&Kept]) {
-        let old = match (self.phase, &self.previous) {
+        let old_services = match (self.phase, &self.previous) {
             (Phase::Deploying, Some(previous)) => previous,
             (Phase::RollingBack, _) => &self.services,
             _ => return,
         };
-        let is_old = |name: &str| old.iter().any(|it| it.name == name);
-        let is_proven = |name: &str| {
-            let has_passed = |run: &&Kept| {
-                run.wanted()
-                    .any(|(at, _)| !self.trials.contains_key(&CopyId { run: run.run, copy: at as u32 }))
-            };
-            runs.iter().filter(|run| run.is_of(name)).any(has_passed)
+        let is_old = |name: &str| old_services.iter().any(|service| service.name == name);
+
+        let serving = all.iter().filter(|service| is_old(&service.name) && !service.admitted.is_empty());
+        let served = Vec::from_iter(serving.flat_map(|service| service.web.routes.clone()));
+        let is_served_meanwhile = |route: &Route| {
+            // A path that had its own route must not fall to a shorter one, which may lack its
+            // checks.
+            let mut old_routes = old_services.iter().flat_map(|service| &service.web.routes);
+            let had_own_route = old_routes.any(|old| is_same_place(old, route));
+            served.iter().any(|old| is_same_place(old, route) || (is_above(old, route) && !had_own_route))
         };
-        let serving = all.iter().filter(|it| is_old(&it.name) && !it.admitted.is_empty());
-        let served = Vec::from_iter(serving.flat_map(|it| it.web.routes.clone()));
-        for service in all.iter_mut().filter(|it| !is_old(&it.name) && !is_proven(&it.name)) {
-            service.web.routes.retain(|new| {
-                let is_same = |it: &Route| (&it.domain, &it.path) == (&new.domain, &new.path);
-                let is_above =
-                    |it: &Route| it.domain == new.domain && new.path.starts_with(&format!("{}/", it.path));
-                // A shorter route may lack the checks that this path had.
-                let has_moved = old.iter().flat_map(|it| &it.web.routes).any(is_same);
-                !served.iter().any(|it| is_same(it) || is_above(it) && !has_moved)
-            });
+
+        for service in all {
+            if !is_old(&service.name) && !self.has_proven_container(&service.name, runs) {
+                service.web.routes.retain(|route| !is_served_meanwhile(route));
+            }
         }
     }
 
+    fn has_proven_container(&self, service: &str, runs: &[&Kept]) -> bool {
+        let is_proven = |copy: CopyId| !self.trials.contains_key(&copy);
+        runs.iter().any(|run| run.is_of(service) && run.wanted_ids().any(is_proven))
+    }
+
+    /// `serving`: the version of a service whose routes apply.
     pub(super) fn web_routes(&self, serving: &Service, runs: &[&Kept]) -> WebRoutes {
         if serving.web.routes.is_empty() {
             return WebRoutes::default();
         }
-        let canary = || {
-            let canary = self
-                .canaries
-                .get(&serving.name)
-                .filter(|it| self.phase == Phase::Deploying && self.trials.contains_key(&it.copy))?;
-            let percent =
-                self.service(&serving.name)?.web.canary.as_ref()?.steps.get(usize::from(canary.step))?;
-            let copy =
-                runs.iter().find(|run| run.run == canary.copy.run)?.copies.get(canary.copy.copy as usize)?;
-            Some((copy.node, copy.part, *percent))
-        };
         WebRoutes {
             routes: serving.web.routes.clone(),
             owner: self.owner.0.clone().into(),
-            canary: canary(),
+            canary: self.canary_route(&serving.name, runs),
             stops_first: serving.stops_first(&self.services) || self.is_exclusive(),
         }
+    }
+
+    /// The value of [`WebRoutes::canary`], while the service's canary is on trial.
+    fn canary_route(&self, service: &str, runs: &[&Kept]) -> Option<(NodeId, SubOperationId, u8)> {
+        let canary = self.canaries.get(service)?;
+        if self.phase != Phase::Deploying || !self.trials.contains_key(&canary.copy) {
+            return None;
+        }
+
+        let rules = self.service(service)?.web.canary.as_ref()?;
+        let percent = *rules.steps.get(usize::from(canary.step))?;
+        let run = runs.iter().find(|run| run.run == canary.copy.run)?;
+        let copy = run.copies.get(canary.copy.copy as usize)?;
+        Some((copy.node, copy.part, percent))
     }
 }
