@@ -1,5 +1,7 @@
 //! Keeps the first container of a new version on trial while it gets a share of the requests.
 
+use longshore_core::machine::LogTime;
+
 use super::gate::Gate;
 use super::{Lineup, Placed, Planner, SeenContainer};
 use crate::projects::{Canary, CanaryRules, Cause, Phase, Requests, Step};
@@ -11,77 +13,105 @@ fn per_mille(errors: u64, answered: u64) -> u64 {
     errors * 1_000 / answered.max(1)
 }
 
+/// The canary in its next step if the time of the present one is over, or else as it is. `total`:
+/// the requests that its container has had.
+fn advanced(canary: Canary, rules: &CanaryRules, now: LogTime, total: u64) -> Canary {
+    if now.0 < canary.since.0 + rules.each_ms {
+        return canary;
+    }
+    let had_no_requests = total == canary.total;
+    let idle_steps = canary.idle_steps + u8::from(had_no_requests);
+    Canary { step: canary.step + 1, since: now, total, idle_steps, ..canary }
+}
+
 impl<'a> Planner<'a> {
-    /// For a container that has passed the health gate.
+    /// The last stage of a trial, for a container that is healthy and listens.
     pub(super) fn judge_canary(
         &mut self,
         lineup: &Lineup<'a>,
         placed: &Placed<'a>,
         seen: Option<&SeenContainer>,
     ) -> Gate {
-        let (name, now) = (&lineup.service.name, self.info.now);
-        let is_first = lineup.new.iter().all(|it| it.trial.is_some_and(|trial| trial.is_hidden));
-        // That version has served before, and its user is in a hurry.
-        let cause = self.project.deploy_entry(self.project.revision).map(|it| &it.cause);
-        let is_known = matches!(cause, Some(Cause::Rollback { .. } | Cause::Restart));
-        let is_due =
-            self.project.phase == Phase::Deploying && is_first && !lineup.old.is_empty() && !is_known;
-        let (Some(rules), Some(seen), true) = (&lineup.service.web.canary, seen, is_due) else {
+        let (Some(rules), Some(seen)) = (&lineup.service.web.canary, seen) else { return Gate::Passed };
+        if !self.needs_canary(lineup) {
             return Gate::Passed;
-        };
+        }
         if lineup.new[0].id != placed.id {
             return Gate::Pending("waits for its canary".to_owned());
         }
-        let known = self.project.canaries.get(name).copied().filter(|it| it.copy == placed.id);
-        let mut canary =
-            Canary { copy: placed.id, step: 0, since: now, total: seen.requests.total, idle_steps: 0 };
-        if let Some(known) = known {
-            if let Some(verdict) = self.compare_errors(lineup, rules, (known.step, *seen.requests)) {
-                return verdict;
+
+        let name = &lineup.service.name;
+        let now = self.info.now;
+        let on_record = self.project.canaries.get(name).copied().filter(|canary| canary.copy == placed.id);
+        let canary = match on_record {
+            None => {
+                Canary { copy: placed.id, step: 0, since: now, total: seen.requests.total, idle_steps: 0 }
             }
-            let idle_steps = known.idle_steps + u8::from(canary.total == known.total);
-            canary = if now.0 < known.since.0 + rules.each_ms {
-                known
-            } else {
-                Canary { step: known.step + 1, idle_steps, ..canary }
-            };
+            Some(canary) => {
+                if let Some(verdict) = self.compare_errors(lineup, rules, canary.step, *seen.requests) {
+                    return verdict;
+                }
+                advanced(canary, rules, now, seen.requests.total)
+            }
+        };
+        if on_record != Some(canary) {
+            self.plan.steps.push(Step::Canary(name.clone(), canary));
         }
-        self.plan.steps.extend((known != Some(canary)).then(|| Step::Canary(name.clone(), canary)));
-        rules.steps.get(usize::from(canary.step)).map_or(Gate::Passed, |percent| {
-            Gate::Pending(format!(
-                "serves {percent} % of the clients for {} s, as a canary",
-                rules.each_ms / 1_000
-            ))
-        })
+
+        let Some(percent) = rules.steps.get(usize::from(canary.step)) else { return Gate::Passed };
+        Gate::Pending(format!(
+            "serves {percent} % of the clients for {} s, as a canary",
+            rules.each_ms / 1_000
+        ))
     }
 
-    /// `None`: the canary is no worse than the old version.
+    /// Whether a deploy replaces an old version, and no container of the new one serves yet.
+    fn needs_canary(&self, lineup: &Lineup<'a>) -> bool {
+        let project = self.project;
+        // After a rollback or a restart the version has served before, and its user is in a hurry.
+        let cause = project.deploy_entry(project.revision).map(|entry| &entry.cause);
+        let has_served_before = matches!(cause, Some(Cause::Rollback { .. } | Cause::Restart));
+
+        let is_first = lineup.new.iter().all(Placed::is_hidden);
+        project.phase == Phase::Deploying && is_first && !lineup.old.is_empty() && !has_served_before
+    }
+
+    /// Compares the errors among the canary's `requests` with those of the old containers. `None`:
+    /// the canary is no worse.
     fn compare_errors(
         &mut self,
         lineup: &Lineup<'a>,
         rules: &CanaryRules,
-        (step, own): (u8, Requests),
+        step: u8,
+        requests: Requests,
     ) -> Option<Gate> {
         longshore_core::mutant!("ignore-the-errors-of-a-canary" => return None);
-        if own.errors < ERRORS_MIN {
+        let Requests { errors, answered, .. } = requests;
+        if errors < ERRORS_MIN {
             return None;
         }
-        let old = Vec::from_iter(lineup.old.iter().filter_map(|old| Some(*self.container_of(old)?.requests)));
-        if lineup.old.iter().any(|old| self.plan.look.contains(&old.copy.node)) {
+
+        let mut old_errors = 0;
+        let mut old_answered = 0;
+        for old in &lineup.old {
+            if let Some(seen) = self.container_of(old) {
+                old_errors += u64::from(seen.requests.errors);
+                old_answered += u64::from(seen.requests.answered);
+            }
+        }
+        if lineup.old.iter().any(|old| self.awaits_answer(old.copy.node)) {
             return Some(Gate::Pending("is compared with its old version".to_owned()));
         }
-        let usual = per_mille(
-            old.iter().map(|it| u64::from(it.errors)).sum(),
-            old.iter().map(|it| u64::from(it.answered)).sum(),
-        );
-        let Requests { errors, answered, .. } = own;
-        let is_worse = per_mille(errors.into(), answered.into()) > usual + u64::from(rules.errors_max);
-        let (step, percent) = (step + 1, usual as f64 / 10.0);
-        is_worse.then(|| {
-            Gate::Failed(format!(
-                "has failed {errors} of {answered} requests in step {step} of its canary; \
-                 the old version fails {percent} %"
-            ))
-        })
+
+        let old_per_mille = per_mille(old_errors, old_answered);
+        if per_mille(errors.into(), answered.into()) <= old_per_mille + u64::from(rules.errors_max) {
+            return None;
+        }
+        let step_number = step + 1;
+        let old_percent = old_per_mille as f64 / 10.0;
+        Some(Gate::Failed(format!(
+            "has failed {errors} of {answered} requests in step {step_number} of its canary; \
+             the old version fails {old_percent} %"
+        )))
     }
 }

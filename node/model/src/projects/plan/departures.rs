@@ -33,8 +33,8 @@ impl ProjectInfo {
 }
 
 impl<'a> Planner<'a> {
-    /// Call it before any step that removes a container. A container that does not work is not
-    /// noted, since the drain has not broken it.
+    /// Records the working containers that a drain will end before their successors have passed.
+    /// Call it before any step that removes a container.
     pub(super) fn note_departures(&mut self, lineup: &Lineup<'a>) {
         let project = self.project;
         let service = lineup.service;
@@ -42,13 +42,18 @@ impl<'a> Planner<'a> {
             return;
         }
 
-        for placed in lineup.new.iter().chain(&lineup.old) {
+        for placed in lineup.all() {
             let from = placed.copy.node;
-            let is_new = placed.trial.is_some_and(|trial| trial.kind.is_new());
-            let overlaps = self.can_serve_meanwhile(lineup, placed) && !project.is_exclusive();
-            if !self.is_drained(placed) || is_new || overlaps || project.has_departure(&service.name, from) {
+            if !self.is_drained(placed) || placed.is_unproven() || project.has_departure(&service.name, from)
+            {
                 continue;
             }
+            // A container that can serve until its successor has passed is relocated instead.
+            if self.can_serve_meanwhile(lineup, placed) && !project.is_exclusive() {
+                continue;
+            }
+
+            // If the container does not work now, the drain has not broken it.
             if self.glance_at(placed).is_some_and(SeenContainer::works) {
                 let part = placed.copy.part;
                 self.plan.steps.push(Step::Depart { service: service.name.clone(), from, part });
@@ -61,13 +66,8 @@ impl<'a> Planner<'a> {
         placed.is_up() && self.hosts.state(placed.copy.node) == HostState::Leaving
     }
 
-    /// Whether a drain waits for it to pass the gate.
-    pub(super) fn is_successor(&self, service: &Service, placed: &Placed<'_>) -> bool {
-        let mut departures = self.project.departures.iter();
-        departures.any(|it| it.service == service.name && it.is_succeeded_by(placed.copy))
-    }
-
-    /// Call it after all services are planned, so that their own reasons to wait come first.
+    /// Ends the departures that are over. Call it after all services are planned, so that their own
+    /// reasons to wait come first.
     pub(super) fn advance_departures(&mut self) {
         let project = self.project;
         for departure in project.departures.iter() {
@@ -81,6 +81,8 @@ impl<'a> Planner<'a> {
     fn is_departure_over(&mut self, departure: &Departure) -> bool {
         let project = self.project;
         let Some(service) = project.service(&departure.service) else { return true };
+
+        // A silent host may still be in its drain.
         let may_be_drained =
             matches!(self.hosts.state(departure.from), HostState::Leaving | HostState::Silent);
         let should_run = service.has_replicas() && !project.is_stopped(service, &self.info.runs);
@@ -92,27 +94,24 @@ impl<'a> Planner<'a> {
 
     fn have_successors_passed(&mut self, service: &'a Service, departure: &Departure) -> bool {
         let lineup = self.lineup(service);
-        let copies = [&lineup.new[..], &lineup.old[..]].concat();
         let is_successor =
             |placed: &&Placed<'_>| !placed.run.stopped && departure.is_succeeded_by(placed.copy);
-        let successors = Vec::from_iter(copies.iter().filter(is_successor));
+        let successors = Vec::from_iter(lineup.all().filter(is_successor));
         if successors.is_empty() {
             // With `failover: manual`, a successor is added only when the old container is gone.
             let is_short =
-                matches!(service.copies, Copies::Replicas(wanted) if copies.len() < wanted as usize);
+                matches!(service.copies, Copies::Replicas(wanted) if lineup.all().count() < wanted as usize);
             return !is_short || self.project.has_completed(service, self.info.runs.iter());
         }
 
         for placed in successors {
-            let on = self.hosts.name(placed.copy.node);
+            let new_host = self.hosts.name(placed.copy.node);
             let why = match self.gate_of_successor(&lineup, placed) {
                 Gate::Passed => continue,
-                Gate::Pending(why) => format!("{why} on {on}"),
+                Gate::Pending(why) => format!("{why} on {new_host}"),
                 Gate::Failed(why) => {
-                    format!(
-                        "has left {}, but its new container on {on} {why}",
-                        self.hosts.name(departure.from)
-                    )
+                    let old_host = self.hosts.name(departure.from);
+                    format!("has left {old_host}, but its new container on {new_host} {why}")
                 }
             };
             self.wait(service, why);

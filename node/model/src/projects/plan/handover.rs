@@ -1,6 +1,6 @@
 //! Lets a take-over wait until the containers of Compose are stopped, or run again.
 
-use super::{Planner, Preparation, TIDY_WITHIN_MS};
+use super::{Planner, Preparation};
 use crate::projects::stores::Handover;
 
 /// The key in [`Seen::prepared`](super::Seen::prepared) under which a host tells how far it is.
@@ -9,36 +9,44 @@ pub fn handover_key(handover: Handover) -> u64 {
 }
 
 impl Planner<'_> {
-    /// `Ready` also if the project needs none.
-    fn handover(&mut self, wanted: Handover) -> Preparation {
-        let project = self.project;
-        let Some(node) = project.stores.take_over.filter(|_| project.handover() == Some(wanted)) else {
+    /// How far the host of a take-over is with this action on Compose's containers. If it has not
+    /// begun, the plan requests it. `Ready` also if the action is not due.
+    fn handover(&mut self, action: Handover) -> Preparation {
+        let Some(node) = self.project.stores.take_over else { return Preparation::Ready };
+        if self.project.handover() != Some(action) {
             return Preparation::Ready;
-        };
-        let known = self.seen_on(node).map(|seen| seen.prepared.get(&handover_key(wanted)));
-        if known == Some(None) {
+        }
+
+        if let Some(seen) = self.seen_on(node) {
+            if let Some(progress) = seen.prepared.get(&handover_key(action)) {
+                return progress.clone();
+            }
             self.plan.hand_over = Some(node);
         }
-        known.flatten().cloned().unwrap_or(Preparation::Working(String::new()))
+        Preparation::Working(String::new())
     }
 
-    /// Whether containers may be added. Call it only when all images are there: from then on the
-    /// application is down.
+    /// Stops Compose's containers, and returns whether they are out of the way. Call it only when
+    /// all images are there: from then on the application is down.
     pub(super) fn is_handed_over(&mut self) -> bool {
-        let (state, project) = (self.handover(Handover::Stop), self.project);
-        match (&state, project.services.first()) {
-            (Preparation::Working(_), Some(first)) => {
-                self.wait(first, "waits until the containers of Compose have stopped".to_owned());
+        let progress = self.handover(Handover::Stop);
+
+        // Waits and failures belong to a service, so the first one speaks for the project.
+        if let Some(first) = self.project.services.first() {
+            match &progress {
+                Preparation::Working(_) => {
+                    self.wait(first, "waits until the containers of Compose have stopped".to_owned());
+                }
+                Preparation::Failed(why) => self.fail_and_roll_back(first, why.clone()),
+                Preparation::Ready => {}
             }
-            (Preparation::Failed(why), Some(first)) => self.fail(first, why.clone(), true),
-            _ => {}
         }
-        state == Preparation::Ready
+        progress == Preparation::Ready
     }
 
-    /// Whether a take-over that has failed may end. Its host goes on trying after that.
+    /// After a failed take-over, starts Compose's containers again. Returns whether the deploy may
+    /// end, which it also does after a time limit. The host goes on trying then.
     pub(super) fn is_handed_back(&mut self) -> bool {
-        let is_late = self.info.now.0 > self.project.changed.0 + TIDY_WITHIN_MS;
-        is_late || !matches!(self.handover(Handover::Return), Preparation::Working(_))
+        self.is_tidying_overdue() || !matches!(self.handover(Handover::Return), Preparation::Working(_))
     }
 }

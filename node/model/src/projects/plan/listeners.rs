@@ -1,5 +1,8 @@
 //! The second half of the health gate: a container must listen where clients were served before.
 //!
+//! The ports belong to the *owner* of a network, and the program that listens may be in a *joiner*
+//! of it. Most containers are their own owner, and have no joiners.
+//!
 //! A port on which nothing has listened is not required: many files publish ports that only some
 //! settings open. Nothing is required on a host that cannot see listeners.
 
@@ -17,7 +20,7 @@ use crate::projects::service::Service;
 pub(super) const SLOW_STARTS_MAX: u64 = 5;
 
 impl SeenContainer {
-    /// `None`: it does not run, or its host cannot tell.
+    /// The ports on which it listens. `None`: it does not run, or its host cannot tell.
     pub(super) fn open_ports(&self) -> Option<Ports> {
         self.knows_listening.then(|| self.listening.iter().copied().collect())
     }
@@ -37,7 +40,8 @@ fn first_if_all_closed(wanted: &Ports, open: &Ports) -> Option<u16> {
     if wanted.is_disjoint(open) { wanted.first().copied() } else { None }
 }
 
-/// A short `monitor` asks for quick updates. It does not say that a server starts at once.
+/// How long a container may take to listen. A short `monitor` only asks for quick updates, and does
+/// not say that a server starts at once, so there is a minimum.
 pub(super) fn usual_start_ms(service: &Service) -> u64 {
     slow_start_ms(service).max(PATIENCE_MS)
 }
@@ -51,47 +55,62 @@ impl<'a> Planner<'a> {
             return;
         }
 
-        let copies = lineup.new.iter().chain(&lineup.old);
-        let proven = copies.filter(|placed| placed.is_up() && self.is_proven(service, placed));
-        let Some(proven) = proven.min_by_key(|placed| !self.is_drained(placed)) else { return };
-        let may_be_replaced = project.phase.is_rolling() || self.info.has_job || self.is_drained(proven);
+        // One proven container stands for all, and a container that is being drained comes first.
+        let proven = lineup.all().filter(|placed| placed.is_up() && self.is_proven(service, placed));
+        let Some(sample) = proven.min_by_key(|placed| !self.is_drained(placed)) else { return };
+        let may_be_replaced = project.phase.is_rolling() || self.info.has_job || self.is_drained(sample);
         if !may_be_replaced {
             return;
         }
 
-        let Some(seen) = self.glance_at(proven) else { return };
-        let (Some(mut open), Some(setup)) = (seen.open_ports(), proven.run.service()) else { return };
-        let owner = Member { service, placed: *proven, seen };
-        if !self.are_joiners_steady(owner) {
+        let Some(seen) = self.glance_at(sample) else { return };
+        let Some(listened) = self.present_listeners(Member { service, placed: *sample, seen }) else {
             return;
-        }
-
-        let known = project.listened.get(&service.name);
-        let is_young = |member: &Member<'_>| member.seen.running_ms < Some(usual_start_ms(member.service));
-        if let Some(known) = known
-            && known.version == setup.version
-            && self.members(owner).iter().any(is_young)
-        {
-            // It may not have opened all its ports again.
-            open.extend(&known.ports);
-        }
-        let versions = project.all_services().filter(|it| it.name == service.name);
-        let wanted: Ports = versions.flat_map(|it| it.client_ports(&seen.exposed)).collect();
-        let ports = open.intersection(&wanted).copied().take(EXPOSED_MAX).collect();
-
-        let listened = Listened { version: setup.version, ports };
-        if known.map_or(!listened.ports.is_empty(), |known| *known != listened) {
+        };
+        let is_news = match project.listened.get(&service.name) {
+            Some(known) => *known != listened,
+            None => !listened.ports.is_empty(),
+        };
+        if is_news {
             self.plan.steps.push(Step::Listened(service.name.clone(), listened));
         }
+    }
+
+    /// The routed and published ports on which a container listens. `None`: that cannot be told
+    /// now.
+    fn present_listeners(&self, owner: Member<'a>) -> Option<Listened> {
+        let name = &owner.service.name;
+        let mut open = owner.seen.open_ports()?;
+        let version = owner.placed.run.service_version()?;
+        if !self.are_joiners_steady(owner) {
+            return None;
+        }
+
+        // A container that has just restarted may not have opened all its ports again.
+        let is_young = |member: &Member<'_>| member.seen.running_ms < Some(usual_start_ms(member.service));
+        if let Some(known) = self.project.listened.get(name)
+            && known.version == version
+            && self.members(owner).iter().any(is_young)
+        {
+            open.extend(&known.ports);
+        }
+
+        // The ports of the last good deploy count too, since a rollback returns to them.
+        let versions = self.project.all_services().filter(|service| service.name == *name);
+        let wanted: Ports = versions.flat_map(|service| service.client_ports(&owner.seen.exposed)).collect();
+        Some(Listened { version, ports: open.intersection(&wanted).copied().take(EXPOSED_MAX).collect() })
     }
 
     /// Whether a container has passed the gate, and no other one is about to take its place.
     pub(super) fn is_proven(&self, service: &Service, placed: &Placed<'_>) -> bool {
         let has_passed = matches!(self.role_of(placed), None | Some(TrialKind::Unchanged));
-        has_passed && placed.copy.previous.is_none() && !self.is_successor(service, placed)
+        has_passed
+            && placed.copy.previous.is_none()
+            && !self.project.is_awaited_by_a_drain(service, placed.copy)
     }
 
-    /// For a container on trial that is healthy, or has run for long enough.
+    /// Whether a container on trial listens where it must. Call it once the container is healthy,
+    /// or has run for long enough.
     pub(super) fn judge_listeners(&self, service: &'a Service, placed: &Placed<'a>) -> Gate {
         let (Some(role), Some(owner)) = (self.role_of(placed), self.owner_of(service, placed)) else {
             return Gate::Passed;
@@ -103,12 +122,15 @@ impl<'a> Planner<'a> {
         self.judge_ports(service, placed, owner, role)
     }
 
-    /// The same in a drain, where no joiner waits for the gate of another container.
+    /// Like [`Self::judge_listeners`] in a drain, where no joiner waits for another container's
+    /// gate.
     pub(super) fn judge_successor_listeners(&self, service: &'a Service, placed: &Placed<'a>) -> Gate {
         let Some(owner) = self.owner_of(service, placed) else { return Gate::Passed };
         self.judge_ports(service, placed, owner, TrialKind::Replacing)
     }
 
+    /// Judges `placed` by the listeners in the network of `owner`. `role`: how `placed` stands to
+    /// the container before it.
     fn judge_ports(
         &self,
         service: &Service,
@@ -145,7 +167,8 @@ impl<'a> Planner<'a> {
         ))
     }
 
-    /// The starts of a container that keeps exiting add up.
+    /// How long a container has had to begin listening. The starts of one that keeps exiting add
+    /// up.
     fn tried_ms(&self, Member { placed, seen, .. }: &Member<'_>) -> u64 {
         let running_ms = seen.running_ms.unwrap_or_default();
         match placed.copy.state {
@@ -157,12 +180,14 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// How long a container may take until the ports of `owner` must have listeners.
     fn time_to_listen_ms(&self, member: &Member<'_>, owner: &Service, role: TrialKind) -> u64 {
         let usual_ms = usual_start_ms(member.service);
         let longest_ms = usual_ms.saturating_mul(SLOW_STARTS_MAX);
-        let has_listened =
-            self.project.listened.get(&owner.name).is_some_and(|it| it.version == owner.version());
-        if has_listened && role == TrialKind::Added {
+
+        let listened = self.project.listened.get(&owner.name);
+        let has_version_listened = listened.is_some_and(|listened| listened.version == owner.version());
+        if has_version_listened && role == TrialKind::Added {
             longest_ms
         } else {
             member.seen.health_limit_ms.clamp(usual_ms, longest_ms)
@@ -186,19 +211,34 @@ impl<'a> Planner<'a> {
         let Member { service, seen, .. } = owner;
         let open = seen.open_ports()?;
         let wanted = service.client_ports(&seen.exposed);
-        let predecessor = if placed.copy.is_relocating() { self.predecessor_of(&owner.placed) } else { None };
-        let remembered = self.project.listened.get(&service.name).map(|it| it.ports.clone());
-        let before = predecessor.and_then(SeenContainer::open_ports).or(remembered).unwrap_or_default();
+        let before = self.ports_open_before(placed, owner);
 
-        let required = match role {
-            TrialKind::Unchanged | TrialKind::Ended => self.changed_ports(service, seen, &(&before | &open)),
+        let required: Ports = match role {
+            // The container stays, so only a changed port can fail it.
+            TrialKind::Unchanged | TrialKind::Ended => {
+                let ever_open: Ports = before.union(&open).copied().collect();
+                self.changed_ports(service, seen, &ever_open)
+            }
             // Restored data may open other ports than the newest data did, such as a setup page's.
             TrialKind::Added if !wanted.is_disjoint(&open) => Ports::new(),
             TrialKind::Added | TrialKind::Replacing => {
-                &(&wanted & &before) | &self.changed_ports(service, seen, &before)
+                let still_wanted = wanted.intersection(&before).copied();
+                still_wanted.chain(self.changed_ports(service, seen, &before)).collect()
             }
         };
         required.difference(&open).next().copied()
+    }
+
+    /// Where the service of `owner` has listened. In a drain its old container still shows that;
+    /// otherwise the record tells.
+    fn ports_open_before(&self, placed: &Placed<'_>, owner: Member<'a>) -> Ports {
+        if placed.copy.is_relocating()
+            && let Some(ports) = self.predecessor_of(&owner.placed).and_then(SeenContainer::open_ports)
+        {
+            return ports;
+        }
+        let listened = self.project.listened.get(&owner.service.name);
+        listened.map(|listened| listened.ports.clone()).unwrap_or_default()
     }
 
     /// The ports to which this deploy leads the clients that were served on one of `before`.

@@ -7,7 +7,7 @@ use super::{Lineup, Placed, Planner, SeenContainer};
 use crate::operations::CopyState;
 use crate::projects::service::Service;
 
-/// A container that its host has shown.
+/// A container in a shared network, with what its host has shown of it.
 #[derive(Clone, Copy)]
 pub(super) struct Member<'a> {
     pub(super) service: &'a Service,
@@ -67,12 +67,13 @@ impl<'a> Planner<'a> {
         self.joiners(owner.service).into_iter().all(|joiner| {
             let copies = self.copies_on(joiner, owner.placed.copy.node);
             if copies.is_empty() {
+                // A joiner that this deploy adds cannot have listened in the owner's old network.
                 let is_updated = project.replaced_service(&owner.service.name).is_some();
                 return is_updated && project.replaced_service(&joiner.name).is_none();
             }
             copies.iter().all(|placed| {
-                let runs = self.shown(placed).is_some_and(|seen| seen.running_ms.is_some());
-                let is_at_rest = runs && owner.is_joined_by(placed) || placed.copy.state.has_exited();
+                let is_running = self.shown(placed).is_some_and(|seen| seen.running_ms.is_some());
+                let is_at_rest = (is_running && owner.is_joined_by(placed)) || placed.copy.state.has_exited();
                 is_at_rest && self.is_proven(joiner, placed)
             })
         })
@@ -94,7 +95,7 @@ impl<'a> Planner<'a> {
         project.services.iter().filter(joins).filter(should_run).collect()
     }
 
-    /// Those of the wanted version come first.
+    /// The copies of a service on `node`, those of the wanted version first.
     fn copies_on(&self, service: &'a Service, node: NodeId) -> Vec<Placed<'a>> {
         let Lineup { new, old, .. } = self.lineup(service);
         new.into_iter().chain(old).filter(|placed| placed.copy.node == node).collect()

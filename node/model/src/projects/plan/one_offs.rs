@@ -11,21 +11,24 @@ use crate::projects::{
 
 /// How long a container waits for the client that should start it.
 const ATTACH_WITHIN_MS: u64 = 60_000;
-/// How often one that waits looks at the services that it needs.
+/// How soon the leader plans again while a one-off container waits for its start.
 const WAITING_PAUSE_MS: u64 = 500;
 
 impl<'a> Planner<'a> {
-    fn push(&mut self, step: OneOffStep) {
+    fn push_one_off(&mut self, step: OneOffStep) {
         self.plan.steps.push(Step::OneOff(step));
     }
 
+    /// Asks for the next plan after so many ms at the latest.
     fn wake_in(&mut self, ms: u64) {
         self.plan.wake_in_ms = Some(self.plan.wake_in_ms.map_or(ms, |known| known.min(ms)));
     }
 
     pub(super) fn plan_one_offs(&mut self) {
-        let (project, was_idle) = (self.project, self.plan.is_idle);
-        for job in project.services.iter().filter(|it| it.is_on_demand()) {
+        let project = self.project;
+        let was_idle = self.plan.is_idle;
+
+        for job in project.services.iter().filter(|service| service.is_on_demand()) {
             self.take_due_times(job);
         }
         for one_off in project.daily.one_offs.open() {
@@ -34,68 +37,91 @@ impl<'a> Planner<'a> {
                 None => self.launch(one_off),
             }
         }
+
+        // One-off containers set their own timers with `wake_in`, so the project may stay idle.
         self.plan.is_idle = was_idle;
     }
 
+    /// Puts the times of a job's schedules on record that have come, or sets a timer for the next.
     fn take_due_times(&mut self, job: &Service) {
         let project = self.project;
-        let Some((rules, &last_ms)) =
-            job.routine.job.as_ref().zip(project.daily.one_offs.last_due.get(&job.name))
-        else {
-            return;
-        };
+        let Some(rules) = &job.routine.job else { return };
+        let Some(&last_ms) = project.daily.one_offs.last_due.get(&job.name) else { return };
+
+        // No time is taken while the job, or a service that it needs, is stopped.
         let needed = project.with_needs([job.name.clone()].into());
-        let is_stopped = |it: &&Service| needed.contains(&it.name) && project.is_stopped(it, &self.info.runs);
+        let is_stopped = |service: &&Service| {
+            needed.contains(&service.name) && project.is_stopped(service, &self.info.runs)
+        };
         if let Some(stopped) = project.services.iter().rfind(is_stopped) {
-            return self.wait(
-                job,
-                format!(
-                    "waits until {} is started",
-                    if stopped.name == job.name { "it" } else { &stopped.name }
-                ),
-            );
+            let subject = if stopped.name == job.name { "it" } else { &stopped.name };
+            self.wait(job, format!("waits until {subject} is started"));
+            return;
         }
+
+        // This node's clock has just jumped, and is not trusted yet.
         let Some(now_ms) = self.hosts.unix_ms else { return self.wake_in(WAITING_PAUSE_MS) };
         if let Some(times) = due_times(&rules.schedules, last_ms, now_ms) {
-            self.push(OneOffStep::Due { job: job.name.clone(), times });
+            self.push_one_off(OneOffStep::Due { job: job.name.clone(), times });
         } else if let Some(next_ms) = next_time(&rules.schedules, last_ms) {
             self.wake_in(next_ms.saturating_sub(now_ms));
         }
     }
 
-    /// The service whose deploy waits for this hook.
-    fn awaiting(&self, hook: &OneOff) -> Option<&'a Service> {
-        let service =
-            self.project.service(&hook.service).filter(|_| self.project.phase == Phase::Deploying)?;
+    /// The service whose deploy waits for this hook. `None`: it is no hook, or its deploy is over.
+    fn service_awaiting(&self, hook: &OneOff) -> Option<&'a Service> {
+        if self.project.phase != Phase::Deploying {
+            return None;
+        }
+        let service = self.project.service(&hook.service)?;
         let owed = Trigger::Hook { version: service.version(), index: self.project.owed_hook(service)? };
         (hook.trigger == owed).then_some(service)
     }
 
+    /// Starts a waiting one-off container if it may start, and cancels it if nothing wants it.
     fn launch(&mut self, one_off: &OneOff) {
-        let (project, number) = (self.project, one_off.number);
-        let service =
-            if one_off.is_hook() { self.awaiting(one_off) } else { project.service(&one_off.service) };
-        let Some(service) = service else {
-            return self.push(OneOffStep::End { number, outcome: Outcome::Cancelled });
+        let number = one_off.number;
+        let service = if one_off.is_hook() {
+            self.service_awaiting(one_off)
+        } else {
+            self.project.service(&one_off.service)
         };
+        let Some(service) = service else {
+            return self.push_one_off(OneOffStep::End { number, outcome: Outcome::Cancelled });
+        };
+
         self.wake_in(WAITING_PAUSE_MS);
-        let is_earlier = |other: &OneOff| other.service == service.name && other.number < number;
-        let has_volumes = !service.container.named_volumes().is_empty();
-        let is_scheduled = matches!(one_off.trigger, Trigger::Due(_));
-        let why = match self.node_for_one_off(service) {
-            _ if service.is_on_demand() && project.daily.one_offs.open().any(is_earlier) => {
-                "waits for its last run"
-            }
-            _ if self.info.is_held || self.info.has_job && has_volumes => {
-                "waits for the backup, restore, move or failover in progress"
-            }
-            _ if !one_off.is_hook() && project.phase.is_rolling() => "waits for the deploy",
+        if let Some(why) = self.reason_to_postpone(one_off, service) {
+            return self.wait(service, why.to_owned());
+        }
+        let node = match self.node_for_one_off(service) {
+            Ok(node) => node,
+            // The deploy cannot end without its hook.
             Err(why) if one_off.is_hook() => return self.block(service, why),
             Err(why) => return self.wait(service, why),
-            Ok(_) if is_scheduled && !self.are_needs_running(service) => return,
-            Ok(node) => return self.push(OneOffStep::Launch { number, node }),
         };
-        self.wait(service, why.to_owned());
+
+        let is_scheduled = matches!(one_off.trigger, Trigger::Due(_));
+        if is_scheduled && !self.are_needs_running(service) {
+            return;
+        }
+        self.push_one_off(OneOffStep::Launch { number, node });
+    }
+
+    /// What a one-off container waits for, other than a host and the services that it needs.
+    fn reason_to_postpone(&self, one_off: &OneOff, service: &Service) -> Option<&'static str> {
+        let project = self.project;
+        let is_earlier = |other: &OneOff| other.service == service.name && other.number < one_off.number;
+
+        if service.is_on_demand() && project.daily.one_offs.open().any(is_earlier) {
+            Some("waits for its last run")
+        } else if self.info.is_held || (self.info.has_job && service.uses_volumes()) {
+            Some("waits for the backup, restore, move or failover in progress")
+        } else if !one_off.is_hook() && project.phase.is_rolling() {
+            Some("waits for the deploy")
+        } else {
+            None
+        }
     }
 
     /// The host of the data; or else one that has the image.
@@ -105,45 +131,74 @@ impl<'a> Planner<'a> {
             return self.node_for(&lineup, None);
         }
         let able = self.able(&[service]).map_err(|why| format!("waits for a host: {why}"))?;
-        let home = self.home.clone().ok().filter(|home| able.contains(home));
-        home.or(able.first().copied()).ok_or_else(|| "waits for a host".to_owned())
+        self.home_or_first_of(&able).ok_or_else(|| "waits for a host".to_owned())
     }
 
+    /// Notes the end of a one-off container that was started, or sets a timer for its deadline.
     fn watch(&mut self, one_off: &OneOff, launch: Launch) {
         let run = self.info.one_offs.iter().find(|run| run.run == launch.run);
-        let Some(outcome) = run.map_or(Some(Outcome::Unknown), |run| self.outcome(one_off, launch, run))
-        else {
+        let outcome = match run {
+            Some(run) => self.outcome(one_off, launch, run),
+            None => Some(Outcome::Unknown),
+        };
+        let Some(outcome) = outcome else {
             return self.wake_in(launch.deadline.0.saturating_sub(self.info.now.0));
         };
-        // A job of the session fails if its runs change.
+
+        // A backup, restore or move fails if the runs with volumes change, and an anchor is one.
         if self.info.has_job
             && run.is_some_and(|run| self.project.needs_anchor(run, self.info.runs.iter()).is_some())
         {
             return;
         }
-        let failed = self.awaiting(one_off).filter(|_| outcome != Outcome::Exited(0) && !self.has_failed());
-        let seen = failed.zip(run).and_then(|(_, run)| self.container_of(self.copies_of(run).first()?));
-        if failed.is_some() && self.plan.look.contains(&launch.node) {
-            return;
-        }
-        self.push(OneOffStep::End { number: one_off.number, outcome: outcome.clone() });
-        if let (Some(service), Trigger::Hook { index, .. }) = (failed, one_off.trigger) {
-            self.plan.failed = seen.map(|seen| (launch.node, seen.id.clone()));
-            let (name, host) = (&service.name, self.hosts.name(launch.node));
-            self.fail(service, deploy_failure::of_hook(index + 1, name, &host, &outcome), true);
+
+        match self.service_awaiting(one_off) {
+            Some(service) if outcome != Outcome::Exited(0) && !self.has_failed() => {
+                self.fail_with_hook(service, one_off, launch.node, run, outcome);
+            }
+            _ => self.push_one_off(OneOffStep::End { number: one_off.number, outcome }),
         }
     }
 
+    /// Ends a hook that has failed on `node`, and with it the deploy.
+    fn fail_with_hook(
+        &mut self,
+        service: &Service,
+        hook: &OneOff,
+        node: NodeId,
+        run: Option<&'a Kept>,
+        outcome: Outcome,
+    ) {
+        // The failure is recorded with the container's output, so it waits for the host's answer.
+        let placed = run.and_then(|run| self.copies_of(run).first().copied());
+        let seen = placed.and_then(|placed| self.container_of(&placed));
+        if self.awaits_answer(node) {
+            return;
+        }
+
+        self.push_one_off(OneOffStep::End { number: hook.number, outcome: outcome.clone() });
+        if let Trigger::Hook { index, .. } = hook.trigger {
+            self.plan.failed = seen.map(|seen| (node, seen.id.clone()));
+            let why = deploy_failure::of_hook(index + 1, &service.name, &self.hosts.name(node), &outcome);
+            self.fail_and_roll_back(service, why);
+        }
+    }
+
+    /// How a one-off container has ended. `None`: it has not.
     fn outcome(&mut self, one_off: &OneOff, launch: Launch, run: &'a Kept) -> Option<Outcome> {
-        let (placed, host, now) =
-            (*self.copies_of(run).first()?, self.hosts.state(launch.node), self.info.now);
-        // A job on a silent host may be at work, and the next one must not run beside it.
+        let placed = *self.copies_of(run).first()?;
+        let host = self.hosts.state(launch.node);
+        let now = self.info.now;
+
+        // A job on a lost host may be at work, and the next one must not run beside it. So a job is
+        // given up only at its deadline, or when its host has left the fleet.
         let is_job = self.project.service(&one_off.service).is_some_and(Service::is_on_demand);
-        let is_gone = host == HostState::Lost && (!is_job || !self.hosts.states.contains_key(&launch.node));
+        let is_gone = host == HostState::Lost && (!is_job || !self.hosts.is_member(launch.node));
         let is_attached = run.spec.container.more.option("attach").is_some();
         longshore_core::mutant!("call-a-lost-job-done" => if !host.can_start() {
             return Some(Outcome::Exited(0));
         });
+
         match &placed.copy.state {
             CopyState::Completed => Some(Outcome::Exited(0)),
             CopyState::Exited { code } => Some(Outcome::Exited(*code)),
@@ -154,49 +209,65 @@ impl<'a> Planner<'a> {
             _ if now >= launch.deadline => {
                 Some(if host.can_start() { Outcome::TimedOut } else { Outcome::Unknown })
             }
+            // The client should have started the container by now, by attaching to it.
             CopyState::Up { since, .. } if is_attached && now.0 > since.0 + ATTACH_WITHIN_MS => {
                 let seen = self.container_of(&placed)?;
-                (seen.running_ms.is_none() && seen.exit_code.is_none()).then_some(Outcome::Cancelled)
+                let was_never_started = seen.running_ms.is_none() && seen.exit_code.is_none();
+                was_never_started.then_some(Outcome::Cancelled)
             }
             _ => None,
         }
     }
 
-    /// Whether a service must wait for a hook of its `pre_start`. Asks for the next one.
+    /// Whether the rollout of a service must wait for a hook of its `pre_start`. Asks for the next
+    /// hook if `may_change`.
     pub(super) fn awaits_hook(&mut self, lineup: &mut Lineup<'a>, may_change: bool) -> bool {
-        let (service, project) = (lineup.service, self.project);
-        // Also that of a deploy which has ended: a migration is never cut short.
-        if let Some(hook) =
-            project.daily.one_offs.open().find(|it| it.service == service.name && it.is_hook())
-        {
-            let place = hook.launch.map(|it| format!(" on {}", self.hosts.name(it.node))).unwrap_or_default();
-            self.wait(service, format!("runs its pre_start{place}"));
+        let project = self.project;
+        let service = lineup.service;
+
+        // This includes the hook of a deploy that has ended: a migration is never cut short.
+        let is_own_hook = |one_off: &&OneOff| one_off.service == service.name && one_off.is_hook();
+        if let Some(hook) = project.daily.one_offs.open().find(is_own_hook) {
+            let why = match hook.launch {
+                Some(launch) => format!("runs its pre_start on {}", self.hosts.name(launch.node)),
+                None => "runs its pre_start".to_owned(),
+            };
+            self.wait(service, why);
             return true;
         }
         if project.owed_hook(service).is_none() || !service.has_replicas() {
             return false;
         }
+
+        // Only a deploy runs hooks. Until the next one, a service without containers gets none.
         if project.phase != Phase::Deploying {
-            let has_none = lineup.new.is_empty() && lineup.old.iter().all(|old| old.run.is_shelved());
-            if has_none {
+            let has_no_container = lineup.new.is_empty() && lineup.old.iter().all(|old| old.run.is_shelved());
+            if has_no_container {
                 self.wait(service, "waits for a deploy in which its pre_start succeeds".to_owned());
                 self.settled.insert(&service.name);
             }
-            return has_none;
+            return has_no_container;
         }
-        if may_change && self.are_needs_met(service, true) {
-            if let Err(why) = self.node_for_one_off(service) {
-                self.block(service, why);
-                return true;
-            }
-            // Its host lets the hook wait until that container is gone.
-            let stops_first = service.stops_first(&project.services) || project.is_exclusive();
-            if let ([old], true) = (&lineup.old[..], stops_first) {
-                self.push(OneOffStep::Shelve(old.id));
-                lineup.old.clear();
-            }
-            self.push(OneOffStep::Hook(service.name.clone()));
+
+        if may_change && self.are_needs_met_and_settled(service) {
+            self.ask_for_hook(lineup);
         }
         true
+    }
+
+    fn ask_for_hook(&mut self, lineup: &mut Lineup<'a>) {
+        let service = lineup.service;
+        if let Err(why) = self.node_for_one_off(service) {
+            return self.block(service, why);
+        }
+
+        // A container that cannot run beside its successor cannot run beside the hook either. Its
+        // host lets the hook wait until that container is gone.
+        let stops_first = service.stops_first(&self.project.services) || self.project.is_exclusive();
+        if stops_first && let [old] = &lineup.old[..] {
+            self.push_one_off(OneOffStep::Shelve(old.id));
+            lineup.old.clear();
+        }
+        self.push_one_off(OneOffStep::Hook(service.name.clone()));
     }
 }

@@ -32,12 +32,13 @@ pub fn judge_run(run: &Kept, seen: Option<&SeenContainer>, now: LogTime) -> Gate
     entrant.judge(now).and_then(|| judge_listeners(run, &service, seen, now))
 }
 
-/// As for a restored service, any published port will do: older data may open other ones.
+/// A container that has listened before must listen again. As for a restored service, any published
+/// port will do: older data may open other ones.
 fn judge_listeners(run: &Kept, service: &Service, seen: Option<&SeenContainer>, now: LogTime) -> Gate {
     let CopyState::Up { since, .. } = run.copies[0].state else { return Gate::Passed };
-    let (Some(port), Some(open)) = (run.listened_port(), seen.and_then(SeenContainer::open_ports)) else {
-        return Gate::Passed;
-    };
+    let Some(port) = run.listened_port() else { return Gate::Passed };
+    let Some(open) = seen.and_then(SeenContainer::open_ports) else { return Gate::Passed };
+
     // The copy of a test publishes nothing.
     let published = service.client_ports(&[]);
     if !published.contains(&port) || !published.is_disjoint(&open) {
@@ -52,6 +53,7 @@ fn judge_listeners(run: &Kept, service: &Service, seen: Option<&SeenContainer>, 
     Gate::Failed(format!("does not listen on port {port} after {seconds} s, although it did before"))
 }
 
+/// A service with the run's container, and with the defaults of all other settings.
 fn as_service(run: &Kept) -> Service {
     let mut container = run.spec.container.clone();
     let setup = ServiceSetup { restart: Restart::OnFailure, ..ServiceSetup::default() };

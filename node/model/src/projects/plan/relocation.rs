@@ -34,6 +34,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Whether a container can keep serving until its successor on another host has passed.
     pub(super) fn can_serve_meanwhile(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
         longshore_core::mutant!("drain-without-a-gate" => return false);
         self.hosts.state(placed.copy.node).can_start() && self.can_overlap(lineup, placed)
@@ -46,14 +47,15 @@ impl<'a> Planner<'a> {
         let service = lineup.service;
         let is_exposed = self.project.exposed.get(&service.name).is_some_and(|ports| !ports.is_empty());
         let is_server = is_exposed || !service.published.is_empty() || !service.web.routes.is_empty();
-        is_server && self.hosts.away_ms.contains_key(&placed.copy.node) && self.can_overlap(lineup, placed)
+        is_server && self.hosts.is_away(placed.copy.node) && self.can_overlap(lineup, placed)
     }
 
+    /// Whether a container is worth keeping, and allowed to run, beside its successor.
     fn can_overlap(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
-        let is_proven = placed.trial.is_none_or(|trial| !trial.kind.is_new());
-        // Its project's databases have left that host already.
+        // If it follows its project's data, the databases have left its host already.
         let follows_data = !lineup.is_spread && !self.project.pins().is_empty();
-        placed.is_up() && is_proven && !follows_data && lineup.service.update.stops_first != Some(true)
+        let must_stop_first = lineup.service.update.stops_first == Some(true);
+        placed.is_up() && !placed.is_unproven() && !follows_data && !must_stop_first
     }
 
     /// The container that a copy is leaving behind, if its host has shown it.
@@ -64,59 +66,80 @@ impl<'a> Planner<'a> {
 
     /// Hands the connections to the successors that have passed, and then ends their predecessors.
     pub(super) fn advance_relocations(&mut self, lineup: &Lineup<'a>) {
-        for placed in lineup.new.iter().chain(&lineup.old).filter(|placed| !placed.run.stopped) {
+        for placed in lineup.all().filter(|placed| !placed.run.stopped) {
             let Some(previous) = placed.copy.previous else { continue };
             if previous.serves_alone {
                 self.judge_successor(lineup, placed, previous.node);
-            } else if !matches!(placed.copy.state, CopyState::Starting | CopyState::Down { .. }) {
-                self.plan.is_idle = false;
-                let has_overlapped = self.info.now.0 >= self.project.changed.0 + OVERLAP_MS;
-                let is_needed = self.is_needed_on(lineup.service, previous.node)
-                    || self.awaits_successor(lineup, placed, previous.node);
-                if has_overlapped && !is_needed {
-                    self.plan.steps.push(Step::Retire(placed.id));
-                }
+            } else if placed.has_container() {
+                self.retire_predecessor(lineup, placed, previous.node);
             }
+        }
+    }
+
+    /// Ends the container that a copy has left on `from`, once nothing needs it.
+    fn retire_predecessor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) {
+        // The overlap ends without any change in the log.
+        self.plan.is_idle = false;
+        let has_overlapped = self.info.now.0 >= self.project.changed.0 + OVERLAP_MS;
+
+        let is_needed =
+            self.is_needed_on(lineup.service, from) || self.awaits_successor(lineup, placed, from);
+        if has_overlapped && !is_needed {
+            self.plan.steps.push(Step::Retire(placed.id));
         }
     }
 
     /// Whether a predecessor works, or may work again, while its successor is still on trial.
     fn awaits_successor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) -> bool {
-        let is_gone = !self.hosts.states.contains_key(&from) || self.has_failed_predecessor(placed, from);
-        // A lost host cannot tell where its container has listened.
+        let is_gone = !self.hosts.is_member(from) || self.has_failed_predecessor(placed, from);
+
+        // A lost host cannot tell where its container has listened, so the gate may require no
+        // port. A young successor that does not listen yet is therefore waited for too.
         let service = lineup.service;
         let is_starting = |seen: &SeenContainer| {
             seen.running_ms.is_some_and(|ms| ms < usual_start_ms(service))
                 && seen.unserved_port(service).is_some()
         };
         let may_listen_later = self.container_of(placed).is_some_and(is_starting);
-        !is_gone && (may_listen_later || matches!(self.gate_of_successor(lineup, placed), Gate::Pending(_)))
+
+        if is_gone {
+            return false;
+        }
+        may_listen_later || matches!(self.gate_of_successor(lineup, placed), Gate::Pending(_))
     }
 
+    /// Whether the host `from` has answered, and the copy's old container there does not work.
     fn has_failed_predecessor(&mut self, placed: &Placed<'a>, from: NodeId) -> bool {
         self.seen_on(from).is_some() && !self.predecessor_of(placed).is_some_and(SeenContainer::works)
     }
 
+    /// Gives a copy's new container connections when it has passed the gate, or when its old one on
+    /// `from` cannot serve anyway.
     fn judge_successor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) {
-        let service = lineup.service;
-        let has_failed = self.has_failed_predecessor(placed, from);
+        // Both hosts are asked before the return, so that they answer at the same time.
+        let has_predecessor_failed = self.has_failed_predecessor(placed, from);
         let gate = self.gate_of_successor(lineup, placed);
-        if self.plan.look.contains(&from) {
+        if self.awaits_answer(from) {
             return;
         }
+
         // Opened before its start, the successor would end its predecessor by starting.
         let is_alone = self.hosts.state(from) == HostState::Lost && placed.copy.state != CopyState::Starting;
-        if has_failed || is_alone {
+        if has_predecessor_failed || is_alone {
             return self.plan.steps.push(Step::Open(placed.id));
         }
 
-        let on = self.hosts.name(placed.copy.node);
+        let service = lineup.service;
+        let new_host = self.hosts.name(placed.copy.node);
         match gate {
             Gate::Passed => self.plan.steps.push(Step::Open(placed.id)),
-            Gate::Pending(why) => self.wait(service, format!("{why} on {on}")),
+            Gate::Pending(why) => self.wait(service, format!("{why} on {new_host}")),
             Gate::Failed(why) => {
-                let from = self.hosts.name(from);
-                self.wait(service, format!("stays on {from}, since its new container on {on} {why}"));
+                let old_host = self.hosts.name(from);
+                self.wait(
+                    service,
+                    format!("stays on {old_host}, since its new container on {new_host} {why}"),
+                );
             }
         }
     }
@@ -138,14 +161,17 @@ impl<'a> Planner<'a> {
 
     /// Whether a container that depends on `service` still serves on `node`, and is about to leave.
     fn is_needed_on(&self, service: &Service, node: NodeId) -> bool {
-        let has_project_left = self.home.as_ref().is_ok_and(|home| *home != node);
         let mut dependants = self.project.services.iter().filter(|other| other.depends_on(&service.name));
-        dependants.any(|dependant| {
-            let lineup = self.lineup(dependant);
-            lineup.new.iter().filter(|placed| !placed.run.stopped).any(|placed| match placed.copy.previous {
-                Some(previous) => previous.node == node,
-                None => has_project_left && !lineup.is_spread && placed.is_up() && placed.copy.node == node,
-            })
+        dependants.any(|dependant| self.is_about_to_leave(dependant, node))
+    }
+
+    fn is_about_to_leave(&self, service: &'a Service, node: NodeId) -> bool {
+        let lineup = self.lineup(service);
+        let must_follow_project = !lineup.is_spread && self.has_project_left(node);
+        lineup.new.iter().filter(|placed| !placed.run.stopped).any(|placed| match placed.copy.previous {
+            // Its relocation has begun.
+            Some(previous) => previous.node == node,
+            None => must_follow_project && placed.is_up() && placed.copy.node == node,
         })
     }
 }

@@ -1,4 +1,5 @@
-//! Restarts the containers of a service in place, after an update of one that it restarts with.
+//! `restart: true` in `depends_on`: restarts the containers of a service in place, after a deploy
+//! has updated a service that it depends on.
 //!
 //! The log has no record of that: a container is due for as long as it is older than the update.
 
@@ -22,19 +23,20 @@ pub struct Renewal {
 impl<'a> Planner<'a> {
     /// Whether the deploy keeps this container, and may have to restart it.
     pub(super) fn may_renew(&self, service: &Service, placed: &Placed<'_>) -> bool {
-        let is_kept = placed.is_up() && placed.trial.is_some_and(|it| it.kind == TrialKind::Unchanged);
+        let is_kept = placed.is_up() && placed.trial_kind() == Some(TrialKind::Unchanged);
         is_kept && !service.ties.restarts_with.is_empty() && !self.project.is_job(&service.name)
     }
 
-    /// Asks for the restart of a container if it is due, one replica at a time. Returns what the
-    /// container waits for before its health gate.
+    /// Asks for the restart of the copy at `index` of [`Lineup::new`], if it is due. Returns what
+    /// the copy waits for before its health gate. `None`: nothing.
     pub(super) fn renew(
         &mut self,
         lineup: &Lineup<'a>,
-        at: usize,
+        index: usize,
         seen: Option<&SeenContainer>,
     ) -> Option<String> {
-        let (service, placed) = (lineup.service, &lineup.new[at]);
+        let service = lineup.service;
+        let placed = &lineup.new[index];
         if !self.may_renew(service, placed) {
             return None;
         }
@@ -42,15 +44,17 @@ impl<'a> Planner<'a> {
         if let Some(name) = needed.iter().find(|name| !self.settled.contains(name.as_str())) {
             return Some(format!("waits for {name}"));
         }
+
+        // A container that has started since the last update needs no restart.
         let updated = needed.iter().filter_map(|name| self.updated(self.project.service(name)?)).max()?;
         let older_than_ms = self.info.now.0.saturating_sub(updated.0);
         let seen = seen.filter(|seen| seen.running_ms > Some(older_than_ms))?;
-        if lineup.new[..at].iter().all(|earlier| !self.may_renew(service, earlier)) {
-            self.plan.restarts.push(Renewal {
-                node: placed.copy.node,
-                container: seen.id.clone(),
-                older_than_ms,
-            });
+
+        // Replicas restart one at a time: each waits until those before it have passed the gate.
+        let is_its_turn = lineup.new[..index].iter().all(|earlier| !self.may_renew(service, earlier));
+        if is_its_turn {
+            let container = seen.id.clone();
+            self.plan.restarts.push(Renewal { node: placed.copy.node, container, older_than_ms });
         }
         Some("is restarting".to_owned())
     }
@@ -62,7 +66,9 @@ impl<'a> Planner<'a> {
             CopyState::Up { since, .. } if since > began => Some(since),
             _ => None,
         });
-        // A job has ended by now, and the log has forgotten its start.
+
+        // A job has ended by now, and the log has forgotten its start. If its version is new, the
+        // beginning of the deploy stands for that.
         let mut previous = self.project.previous.iter().flatten();
         let is_changed = previous.any(|old| old.name == service.name && old.version() != service.version());
         starts.max().or(is_changed.then_some(began))

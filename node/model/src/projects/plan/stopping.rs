@@ -5,44 +5,76 @@ use crate::operations::Kept;
 use crate::projects::{Service, Step};
 
 impl<'a> Planner<'a> {
-    /// Whether a service should have no running container. Plans the steps for that.
+    /// Whether a service should have no running container. If so, plans the steps for that.
     pub(super) fn rests(&mut self, lineup: &Lineup<'a>) -> bool {
-        let (service, project) = (lineup.service, self.project);
-        let own: Vec<&Kept> = self.info.runs_of(&service.name).collect();
-        let runs = own.iter().any(|run| !run.stopped && !project.is_done(run));
+        let service = lineup.service;
         if service.is_on_demand() {
-            // It was a service before, or has no use for its anchor any more.
-            let has_volumes = !service.container.named_volumes().is_empty();
-            let left =
-                lineup.new.iter().chain(&lineup.old).filter(|it| !has_volumes || !it.copy.was_replaced());
-            self.plan.steps.extend(left.filter(|_| !self.info.has_job).map(|it| Step::Release(it.id)));
-            self.plan.steps.extend(runs.then(|| Step::Stop(service.name.clone())));
-        } else if !project.daily.stopping.contains(&service.name) {
+            self.clear_job(lineup);
+        } else if self.project.daily.stopping.contains(&service.name) {
+            self.stop_after_dependants(service);
+        } else {
             return false;
-        } else if let Some(user) = self.unstopped_dependant(service).filter(|_| runs) {
-            self.wait(service, format!("waits for {user} to stop"));
-        } else if runs || project.can_forget_stop(service, &own) {
-            self.plan.steps.push(Step::Stop(service.name.clone()));
         }
         self.settled.insert(&service.name);
         true
     }
 
-    /// A service that should stop too, needs this one, and has a container that runs.
+    /// A job runs only in one-off containers. It may still have others from its time as a service,
+    /// or an anchor for volumes that it no longer has.
+    fn clear_job(&mut self, lineup: &Lineup<'a>) {
+        let job = lineup.service;
+        if !self.info.has_job {
+            for placed in lineup.all() {
+                let is_needed_anchor = job.uses_volumes() && placed.copy.was_replaced();
+                if !is_needed_anchor {
+                    self.release(placed);
+                }
+            }
+        }
+        if self.has_active_run(job) {
+            self.plan.steps.push(Step::Stop(job.name.clone()));
+        }
+    }
+
+    fn stop_after_dependants(&mut self, service: &Service) {
+        let own_runs: Vec<&Kept> = self.info.runs_of(&service.name).collect();
+        let is_active = self.has_active_run(service);
+
+        if let Some(dependant) = self.unstopped_dependant(service)
+            && is_active
+        {
+            self.wait(service, format!("waits for {dependant} to stop"));
+        } else if is_active || self.project.can_forget_stop(service, &own_runs) {
+            self.plan.steps.push(Step::Stop(service.name.clone()));
+        }
+    }
+
+    /// Whether a service has a run that is neither stopped nor done.
+    fn has_active_run(&self, service: &Service) -> bool {
+        self.info.runs_of(&service.name).any(|run| !run.stopped && !self.project.is_done(run))
+    }
+
+    /// A service that should stop too, needs this one, and may still have a running container.
     fn unstopped_dependant(&mut self, service: &Service) -> Option<&'a str> {
-        let (project, info) = (self.project, self.info);
-        let needs_it = |it: &&Service| {
-            it.name != service.name && project.with_needs([it.name.clone()].into()).contains(&service.name)
-        };
-        let mut users =
-            project.services.iter().filter(|it| project.is_stopped(it, &info.runs)).filter(needs_it);
-        let found = users.find(|user| {
-            let Lineup { new, old, .. } = self.lineup(user);
-            new.iter().chain(&old).any(|placed| {
-                let runs = self.container_of(placed).is_some_and(|seen| seen.running_ms.is_some());
-                runs || placed.is_up() || self.plan.look.contains(&placed.copy.node)
-            })
-        });
-        found.map(|user| user.name.as_str())
+        let project = self.project;
+        for other in &project.services {
+            let is_stopping = other.name != service.name && project.is_stopped(other, &self.info.runs);
+            if is_stopping
+                && project.with_needs([other.name.clone()].into()).contains(&service.name)
+                && self.may_still_run(other)
+            {
+                return Some(&other.name);
+            }
+        }
+        None
+    }
+
+    /// A container counts as running until its host has shown that it does not.
+    fn may_still_run(&mut self, service: &'a Service) -> bool {
+        let lineup = self.lineup(service);
+        lineup.all().any(|placed| {
+            let is_seen_running = self.container_of(placed).is_some_and(|seen| seen.running_ms.is_some());
+            is_seen_running || placed.is_up() || self.awaits_answer(placed.copy.node)
+        })
     }
 }

@@ -1,20 +1,20 @@
-//! Replaces containers that are down or on the wrong host, and decides where a container goes and
-//! when it may start.
+//! Replaces containers that are down or on the wrong host, and decides where a container goes.
 
 use std::collections::BTreeMap;
 
 use longshore_core::NodeId;
 
-use super::{Health, HostState, Lineup, Placed, Planner};
+use super::{HostState, Lineup, Placed, Planner};
 use crate::messages::host_wait;
 use crate::operations::CopyState;
 use crate::projects::command::Step;
-use crate::projects::record::Phase;
-use crate::projects::service::{Condition, Copies, Pin, Service};
+use crate::projects::service::{Copies, Pin, Service};
 
 impl<'a> Planner<'a> {
+    /// Keeps the containers of a service running, in whatever version they have.
     pub(super) fn keep_up(&mut self, lineup: &mut Lineup<'a>) {
-        let (service, copies) = (lineup.service, [&lineup.new[..], &lineup.old[..]].concat());
+        let service = lineup.service;
+        let copies = Vec::from_iter(lineup.all().copied());
         longshore_core::mutant!("replace-completed-jobs" => {
             for placed in copies.iter().filter(|placed| placed.copy.state == CopyState::Completed) {
                 let (service, node) = (service.name.clone(), placed.copy.node);
@@ -22,69 +22,111 @@ impl<'a> Planner<'a> {
                 self.plan.steps.extend([Step::Release(placed.id), add]);
             }
         });
-        // Only a deploy runs a job again.
-        let is_failed_job =
-            self.project.is_job(&service.name) && self.project.unready.contains(&service.name);
-        for placed in copies.iter().filter(|placed| !placed.has_ended() && !is_failed_job) {
-            let node = placed.copy.node;
-            if self.project.is_exclusive() && self.hosts.away_ms.contains_key(&node) {
-                let why = self.absence(node, self.pin_of(service).filter(|_| !lineup.is_spread));
-                match placed.trial {
-                    Some(_) => self.block(service, why),
-                    None => self.wait(service, why),
-                }
-            }
-            if self.is_running_job(service, placed) {
-                continue;
-            }
-            // The gate of its successor depends on how it runs.
-            if self.is_drained(placed) && self.plan.look.contains(&node) {
-                continue;
-            }
-            // The pause before its next start ends without any change.
-            self.plan.is_idle &= !matches!(placed.copy.state, CopyState::Down { .. });
-            let is_held = self.info.is_held && !placed.run.volumes().is_empty();
-            let Some(why) = self.reason_to_replace(lineup, placed).filter(|_| !is_held) else { continue };
-            let node = match service.copies {
-                Copies::Global
-                    if placed.copy.is_placed() && self.hosts.state(placed.copy.node).can_start() =>
-                {
-                    Ok(placed.copy.node)
-                }
-                Copies::Global if placed.copy.is_placed() => continue,
-                _ => self.node_for(lineup, Some(placed)),
-            };
-            match node {
-                // It has nowhere to go, and still runs.
-                Ok(node) if node == placed.copy.node && !self.is_broken(lineup, placed) => {}
-                Err(_) if placed.is_up() && self.hosts.state(placed.copy.node).can_start() => {}
-                // Its successor is added once its host has removed it.
-                Ok(node) if self.must_vacate(placed, node) => self.plan.steps.push(Step::Release(placed.id)),
-                Ok(node)
-                    if lineup.is_spread && !placed.copy.was_started() || self.are_needs_running(service) =>
-                {
-                    self.plan.steps.push(self.replacement(lineup, placed, node, why));
-                    lineup.added.push(node);
-                }
-                Ok(_) => {}
-                Err(why) => self.block(service, why),
+
+        // Only a deploy runs a failed job again.
+        if self.project.is_job(&service.name) && self.project.unready.contains(&service.name) {
+            return;
+        }
+        for placed in copies.iter().filter(|placed| !placed.has_ended()) {
+            self.explain_manual_failover(lineup, placed);
+            self.keep_up_copy(lineup, placed);
+        }
+    }
+
+    /// With `failover: manual`, a container stays on a lost host. Tells the user what it waits for.
+    fn explain_manual_failover(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>) {
+        let service = lineup.service;
+        if !self.project.is_exclusive() || !self.hosts.is_away(placed.copy.node) {
+            return;
+        }
+
+        let pin = if lineup.is_spread { None } else { self.pin_of(service) };
+        let why = self.absence(placed.copy.node, pin);
+        if placed.trial.is_some() {
+            self.block(service, why);
+        } else {
+            self.wait(service, why);
+        }
+    }
+
+    fn keep_up_copy(&mut self, lineup: &mut Lineup<'a>, placed: &Placed<'a>) {
+        // A second container could do the job's work twice.
+        if self.is_running_job(lineup.service, placed) {
+            return;
+        }
+        // What its successor must prove depends on how it runs now, so its host answers first.
+        if self.is_drained(placed) && self.awaits_answer(placed.copy.node) {
+            return;
+        }
+        // The pause before its next start ends without any change in the log.
+        if placed.is_down() {
+            self.plan.is_idle = false;
+        }
+        // A backup, restore or move keeps it stopped.
+        if self.info.is_held && placed.run.uses_volumes() {
+            return;
+        }
+
+        if let Some(why) = self.reason_to_replace(lineup, placed)
+            && let Some(node) = self.node_for_replacement(lineup, placed)
+        {
+            self.replace(lineup, placed, node, why);
+        }
+    }
+
+    /// The host for a copy's next container. `None`: there is none at present.
+    fn node_for_replacement(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>) -> Option<NodeId> {
+        let does_host_work = self.hosts.state(placed.copy.node).can_start();
+        // A container of a global service never changes its host.
+        if lineup.service.copies == Copies::Global && placed.copy.is_placed() {
+            return does_host_work.then_some(placed.copy.node);
+        }
+
+        match self.node_for(lineup, Some(placed)) {
+            Ok(node) => Some(node),
+            // It has nowhere to go, but still runs.
+            Err(_) if placed.is_up() && does_host_work => None,
+            Err(why) => {
+                self.block(lineup.service, why);
+                None
             }
         }
     }
 
-    /// Whether a copy of a project that never runs twice would be replaced on another host.
-    pub(super) fn must_vacate(&self, placed: &Placed<'_>, to: NodeId) -> bool {
-        let from = placed.copy.node;
-        self.project.is_exclusive() && from != to && self.hosts.states.contains_key(&from)
+    /// Gives a copy a new container on `node`, once the services that it needs run.
+    fn replace(&mut self, lineup: &mut Lineup<'a>, placed: &Placed<'a>, node: NodeId, why: String) {
+        if node == placed.copy.node && !self.is_broken(lineup, placed) {
+            return;
+        }
+        // The rollout adds its successor once its host has removed it.
+        if self.must_vacate(placed, node) {
+            self.release(placed);
+            return;
+        }
+
+        // A spread replica comes back at once, unless a user has just started its service.
+        let ignores_needs = lineup.is_spread && !placed.copy.was_started();
+        if ignores_needs || self.are_needs_running(lineup.service) {
+            let step = self.replacement(lineup, placed, node, why);
+            self.plan.steps.push(step);
+            lineup.added.push(node);
+        }
     }
 
-    /// A host that is lost will not stop its container, so the operator must be told what to do.
+    /// Whether a container must be gone before its successor starts on the host `to`, because its
+    /// project must never run twice. A host that has left the fleet is not waited for.
+    pub(super) fn must_vacate(&self, placed: &Placed<'_>, to: NodeId) -> bool {
+        let from = placed.copy.node;
+        self.project.is_exclusive() && from != to && self.hosts.is_member(from)
+    }
+
+    /// Notes that a service waits for `host` to stop a container.
     pub(super) fn wait_until_vacated(&mut self, service: &Service, host: NodeId) {
-        match self.hosts.away_ms.contains_key(&host) {
-            true => self.block(service, self.absence(host, None)),
-            false => {
-                self.wait(service, format!("waits until {} has stopped its container", self.hosts.name(host)))
-            }
+        if self.hosts.is_away(host) {
+            // A lost host will not stop its container, so the operator must be told what to do.
+            self.block(service, self.absence(host, None));
+        } else {
+            self.wait(service, format!("waits until {} has stopped its container", self.hosts.name(host)));
         }
     }
 
@@ -96,43 +138,46 @@ impl<'a> Planner<'a> {
 
     /// Whether a new container on the same host would do better.
     fn is_broken(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
-        matches!(placed.copy.state, CopyState::Down { .. }) || self.replaced_owner(lineup, placed).is_some()
+        placed.is_down() || self.replaced_owner(lineup, placed).is_some()
     }
 
-    /// The service whose namespace a copy has joined, if that has had a new container since.
+    /// The service whose namespace a copy has joined, if that service has a newer container. The
+    /// copy is then left in the namespace of a container that is gone.
     fn replaced_owner(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> Option<&'a Service> {
-        let since = |it: &Placed<'_>| match it.copy.state {
-            CopyState::Up { since, .. } if it.is_up() => Some(since),
-            _ => None,
-        };
-        let mut owners = lineup.service.shares.iter().filter_map(|name| self.project.service(name));
-        owners.find(|owner| {
-            let own = since(placed).filter(|_| lineup.new.iter().any(|new| new.id == placed.id));
-            let is_later = |other: &Placed<'_>| own.is_some() && since(other) > own;
-            lineup.service.joins(owner) && self.lineup(owner).new.iter().any(is_later)
-        })
+        let own_start = placed.up_since()?;
+        if lineup.service.shares.is_empty() || !lineup.is_current(placed) {
+            return None;
+        }
+
+        let is_newer = |other: &Placed<'_>| other.up_since().is_some_and(|start| start > own_start);
+        let mut shared = lineup.service.shares.iter().filter_map(|name| self.project.service(name));
+        shared.find(|owner| lineup.service.joins(owner) && self.lineup(owner).new.iter().any(is_newer))
     }
 
+    /// Why a copy needs a new container now, for people. `None`: it needs none.
     fn reason_to_replace(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> Option<String> {
-        let (node, index) = (placed.copy.node, placed.id.copy as usize);
-        // An old version stays where it is until its successor has passed.
-        let is_astray = !lineup.is_spread
-            && self.home.as_ref().is_ok_and(|home| *home != node)
-            && lineup.new.iter().any(|new| new.id == placed.id);
-        match (&placed.copy.state, self.hosts.state(node)) {
-            (_, HostState::Lost) if placed.copy.is_placed() => {
-                Some(format!("{} is unavailable", self.hosts.name(node)))
-            }
-            (CopyState::Down { why, .. }, _) => placed.run.is_due(index, self.info.now).then(|| why.clone()),
-            (_, HostState::Leaving) => Some(format!("{} is being drained", self.hosts.name(node))),
-            _ if is_astray => Some("its project has moved".to_owned()),
-            _ if lineup.is_spread && placed.run.ails_again(index) => {
-                Some("its health check failed again".to_owned())
-            }
-            _ => {
-                self.replaced_owner(lineup, placed).map(|owner| format!("{} has a new container", owner.name))
-            }
+        let node = placed.copy.node;
+        let index = placed.id.copy as usize;
+        let host_state = self.hosts.state(node);
+
+        if host_state == HostState::Lost && placed.copy.is_placed() {
+            return Some(format!("{} is unavailable", self.hosts.name(node)));
         }
+        if let CopyState::Down { why, .. } = &placed.copy.state {
+            return placed.run.is_due(index, self.info.now).then(|| why.clone());
+        }
+        if host_state == HostState::Leaving {
+            return Some(format!("{} is being drained", self.hosts.name(node)));
+        }
+        // An old version stays where it is until its successor has passed.
+        if !lineup.is_spread && self.has_project_left(node) && lineup.is_current(placed) {
+            return Some("its project has moved".to_owned());
+        }
+        if lineup.is_spread && placed.run.ails_again(index) {
+            return Some("its health check failed again".to_owned());
+        }
+        let owner = self.replaced_owner(lineup, placed)?;
+        Some(format!("{} has a new container", owner.name))
     }
 
     /// The node for a container, or what its service waits for. `replaced`: the copy, if it exists.
@@ -145,42 +190,56 @@ impl<'a> Planner<'a> {
         if !lineup.is_spread {
             return self.home_for(service);
         }
-        let others =
-            lineup.new.iter().chain(&lineup.old).filter(|it| replaced.is_none_or(|own| own.id != it.id));
-        let mut there: BTreeMap<NodeId, u32> = BTreeMap::new();
+
+        let others = lineup.all().filter(|other| replaced.is_none_or(|replaced| replaced.id != other.id));
+        let mut containers_on: BTreeMap<NodeId, u32> = BTreeMap::new();
         for node in others.map(|other| other.copy.node).chain(lineup.added.iter().copied()) {
-            *there.entry(node).or_default() += 1;
+            *containers_on.entry(node).or_default() += 1;
         }
+
         let mut able = self.able(&[service]).map_err(|why| format!("waits for a host: {why}"))?;
-        able.retain(|node| !service.has_host_port() || !there.contains_key(node));
+        if service.has_host_port() {
+            able.retain(|node| !containers_on.contains_key(node));
+        }
         // The same failure would happen there again.
-        if let Some(failed) = replaced.filter(|_| able.len() > 1) {
+        if let Some(failed) = replaced
+            && able.len() > 1
+        {
             able.retain(|node| *node != failed.copy.node);
         }
+
         let bytes = service.memory_bytes(&self.project.services);
-        let able = self.hosts.prefer(able, |it| it.has_memory(bytes));
-        self.best(&able, &there)
+        let able = self.hosts.prefer(able, |host| host.has_memory(bytes));
+        self.best(&able, &containers_on)
             .ok_or_else(|| "waits for a host: all have a container with its port".to_owned())
     }
 
+    /// The project's host, if it works and has the data of this service. Otherwise what the service
+    /// waits for.
     fn home_for(&self, service: &Service) -> Result<NodeId, String> {
         let home = self.home.clone().map_err(|why| format!("waits for a host: {why}"))?;
-        // The volumes of its runs are there, if the project has just followed them.
-        let follows = self.project.home != Some(home) && !service.container.named_volumes().is_empty();
-        let elsewhere = self.project.data_of(service).into_iter().find(|(_, node)| *node != home && !follows);
-        let (pin, node) = match elsewhere {
-            Some((pin, node)) => (Some(pin), node),
-            None if self.hosts.state(home).can_start() => return Ok(home),
-            None => (self.pin_of(service), home),
-        };
-        Err(self.absence(node, pin))
+
+        // If this plan lets the project follow its volumes, the record still names their old host.
+        let follows_volumes = self.project.home != Some(home) && service.uses_volumes();
+        let elsewhere = self.project.data_of(service).into_iter().find(|(_, node)| *node != home);
+        if let Some((pin, node)) = elsewhere
+            && !follows_volumes
+        {
+            return Err(self.absence(node, Some(pin)));
+        }
+
+        if !self.hosts.state(home).can_start() {
+            return Err(self.absence(home, self.pin_of(service)));
+        }
+        Ok(home)
     }
 
+    /// The data to name as the reason why a service waits: its own, or else its project's.
     fn pin_of(&self, service: &Service) -> Option<Pin> {
         service.lasting_pins().into_iter().chain(self.project.pins().into_keys()).next()
     }
 
-    /// What a service says that waits for a host.
+    /// The status text of a service that waits for `node`. `pin`: the data that is there.
     fn absence(&self, node: NodeId, pin: Option<Pin>) -> String {
         let name = self.hosts.name(node);
         match pin {
@@ -193,108 +252,5 @@ impl<'a> Planner<'a> {
             }
             None => host_wait::plain(&name),
         }
-    }
-
-    /// Whether a deploy may add a container to a service. `replaces`: then the services that it
-    /// needs must be done, so that a failure is not blamed on it.
-    pub(super) fn are_needs_met(&mut self, service: &Service, replaces: bool) -> bool {
-        let project = self.project;
-        for (name, condition) in &service.needs {
-            let Some(needed) = project.service(name) else { continue };
-            let Some(condition) = self.awaited(service, name, *condition) else { continue };
-            let is_changing = replaces && !self.settled.contains(name.as_str());
-            if !is_changing && self.is_ready_for_dependants(needed, condition) {
-                continue;
-            }
-
-            if project.has_given_up(name) {
-                let why = format!("{} needs {name}, which is not ready", service.name);
-                self.fail(service, why, project.phase == Phase::Deploying);
-            } else {
-                self.wait_for(service, name, condition);
-            }
-            return false;
-        }
-        true
-    }
-
-    /// What a service waits for in another one. `None`: that has failed, and is not required.
-    fn awaited(&self, service: &Service, needed: &str, condition: Condition) -> Option<Condition> {
-        match service.ties.optional.contains(needed) {
-            false => Some(condition),
-            true if self.project.unready.contains(needed) => None,
-            // Only a deploy decides that a service has failed, so the wait would have no end.
-            true if self.project.phase != Phase::Deploying => Some(Condition::Started),
-            true => Some(condition),
-        }
-    }
-
-    /// One replica of a server is enough, but all of a job must have completed.
-    fn is_ready_for_dependants(&mut self, needed: &'a Service, condition: Condition) -> bool {
-        let copies = self.lineup(needed).new;
-        let is_at_work =
-            |it: &Placed<'_>| !it.has_ended() && self.hosts.state(it.copy.node) != HostState::Lost;
-        let was_stopped = |it: &Placed<'_>| {
-            it.run.stopped && !self.project.is_completed(it.run, it.copy) && !it.copy.was_replaced()
-        };
-        let has_failed =
-            |it: &Placed<'_>| matches!(it.copy.state, CopyState::Exited { .. }) || was_stopped(it);
-        let is_unfinished =
-            condition == Condition::Completed && copies.iter().any(|it| is_at_work(it) || has_failed(it));
-        !is_unfinished && self.meets(&copies, needed, condition)
-    }
-
-    /// Whether the services that it needs run, in any version.
-    pub(super) fn are_needs_running(&mut self, service: &Service) -> bool {
-        service.needs.iter().all(|(name, condition)| {
-            let Some(needed) = self.project.service(name) else { return true };
-            let Some(condition) = self.awaited(service, name, *condition) else { return true };
-            let Lineup { new, old, .. } = self.lineup(needed);
-            let is_met = self.meets(&[new, old].concat(), needed, condition);
-            if !is_met {
-                self.wait_for(service, name, condition);
-            }
-            is_met
-        })
-    }
-
-    fn wait_for(&mut self, service: &Service, needed: &str, condition: Condition) {
-        let until = match condition {
-            Condition::Started => "start",
-            Condition::Healthy => "be healthy",
-            Condition::Completed => "complete",
-        };
-        self.wait(service, format!("waits for {needed} to {until}"));
-    }
-
-    fn meets(&mut self, copies: &[Placed<'_>], service: &Service, condition: Condition) -> bool {
-        let home = self.home.clone().ok().filter(|_| !service.is_spread(&self.project.services));
-        let project = self.project;
-        if service.copies == Copies::Replicas(0) || project.has_completed(service, self.info.runs.iter()) {
-            return true;
-        }
-        let mut is_met = |placed: &Placed<'_>| {
-            let is_in_place = home.is_none_or(|home| home == placed.copy.node)
-                && self.hosts.state(placed.copy.node) != HostState::Lost;
-            match condition {
-                _ if project.is_completed(placed.run, placed.copy) => true,
-                // A restore may bring back a job that the record has forgotten.
-                Condition::Completed => {
-                    placed.run.stopped
-                        && placed.copy.was_replaced()
-                        && !project.unready.contains(&service.name)
-                }
-                _ if placed.run.stopped => true,
-                Condition::Started => placed.has_ended() || placed.is_up() && is_in_place,
-                Condition::Healthy => {
-                    let seen = (placed.is_up() && is_in_place).then(|| self.container_of(placed)).flatten();
-                    // A new container without a check may be about to exit.
-                    let is_proven = placed.trial.is_none_or(|trial| !trial.kind.is_new());
-                    let health = seen.filter(|it| it.running_ms.is_some()).map(|it| it.health);
-                    health == Some(Health::Healthy) || health == Some(Health::Unchecked) && is_proven
-                }
-            }
-        };
-        copies.iter().any(&mut is_met)
     }
 }

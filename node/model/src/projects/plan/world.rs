@@ -1,7 +1,7 @@
 //! What a plan depends on besides the log: the hosts, and what their engines show.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -23,6 +23,7 @@ pub enum HostState {
     Leaving,
     /// It or its engine has not answered for a moment.
     Silent,
+    /// It has been silent for so long that its containers should move, or it is no member.
     Lost,
 }
 
@@ -30,7 +31,8 @@ pub enum HostState {
 /// many seem dead at once, the network is the likelier cause, and the others could not take all.
 pub fn crowd_patience_ms(silent: usize, members: usize) -> u64 {
     const CROWD_PATIENCE_MS: u64 = 10_000;
-    if silent >= 2 && 3 * silent > members { CROWD_PATIENCE_MS } else { 0 }
+    let is_over_a_third = 3 * silent > members;
+    if silent >= 2 && is_over_a_third { CROWD_PATIENCE_MS } else { 0 }
 }
 
 /// The members of the fleet.
@@ -38,21 +40,21 @@ pub fn crowd_patience_ms(silent: usize, members: usize) -> u64 {
 pub struct Hosts {
     /// Those that are not [`HostState::Ready`] are `unable`.
     pub candidates: Vec<Candidate>,
-    /// Has all members.
+    /// The state of each member.
     pub states: BTreeMap<NodeId, HostState>,
-    /// All know the steps and requests of release 0.15.0.
+    /// All members know the steps and requests of release 0.15.0.
     pub know_0_15: bool,
     /// The same for release 0.26.0.
     pub know_0_26: bool,
-    /// At least the companions of the planned project, as of their last routes.
+    /// At least the projects that share a network with the planned one, as of their last routes.
     pub projects: Arc<[Neighbour]>,
     /// For how many ms each member that is [`HostState::Lost`] has been away.
     pub away_ms: BTreeMap<NodeId, u64>,
-    /// Without those members some group has no quorum, so only a recovery removes them.
+    /// Without the lost members some group has no quorum, so only a recovery removes them.
     pub lack_a_quorum: bool,
     /// The names of nodes that have left.
     pub former: BTreeMap<NodeId, String>,
-    /// The wall clock of most of them. `None`: that of this one has just jumped.
+    /// The wall clock of most members. `None`: this node's clock has just jumped.
     pub unix_ms: Option<u64>,
 }
 
@@ -86,11 +88,11 @@ pub struct SeenContainer {
     pub undelivered: Added<String, 8>,
     /// It still has the name under which it started beside its predecessor.
     pub awaits_name: bool,
-    /// Since its last start. `None`: it does not run.
+    /// The time since its last start. `None`: it does not run.
     pub running_ms: Option<u64>,
     /// It has exited at least once.
     pub has_exited: bool,
-    /// Of its last exit, as far as its node knows.
+    /// The code of its last exit, as far as its node knows.
     pub exit_code: Option<i64>,
     pub health: Health,
     /// How long its health check may take to pass for the first time.
@@ -102,7 +104,7 @@ pub struct SeenContainer {
 /// How far a host is with the image and the files of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Preparation {
-    /// With what it does, such as `pulling nginx: 12 of 40 MiB`.
+    /// With what the host is doing, such as `pulling nginx: 12 of 40 MiB`.
     Working(String),
     Ready,
     Failed(String),
@@ -121,17 +123,20 @@ impl SeenContainer {
         self.running_ms.is_some() && self.health != Health::Unhealthy
     }
 
-    /// An outage of its host does not count against a container: its trial begins anew.
+    /// The part of `tried_ms` since its host's last outage. An outage does not count against a
+    /// container: its trial begins anew.
     pub(super) fn watched_part_of(&self, tried_ms: u64) -> u64 {
         self.watched_ms.map_or(tried_ms, |watched_ms| tried_ms.min(watched_ms))
     }
 }
 
 impl HostState {
+    /// Whether the host answers, and so can start containers.
     pub fn can_start(self) -> bool {
         matches!(self, Self::Ready | Self::Closed | Self::Leaving)
     }
 
+    /// Whether containers should move to other hosts.
     pub fn must_be_left(self) -> bool {
         matches!(self, Self::Leaving | Self::Lost)
     }
@@ -143,63 +148,92 @@ impl Hosts {
         self.states.get(&node).copied().unwrap_or(HostState::Lost)
     }
 
-    /// Whether it is [`HostState::Lost`], also if a patient project still waits for it.
+    pub(super) fn is_member(&self, node: NodeId) -> bool {
+        self.states.contains_key(&node)
+    }
+
+    /// Whether it is a member that is lost, also if a patient project still waits for it.
+    pub(super) fn is_away(&self, node: NodeId) -> bool {
+        self.away_ms.contains_key(&node)
+    }
+
+    /// Whether it is away, or no member any more.
     pub(super) fn is_lost(&self, node: NodeId) -> bool {
-        self.state(node) == HostState::Lost || self.away_ms.contains_key(&node)
+        self.state(node) == HostState::Lost || self.is_away(node)
     }
 
+    /// The name of a present or former member, or else its number.
     pub fn name(&self, node: NodeId) -> String {
-        let found = self.candidates.iter().find(|candidate| candidate.node == node);
-        found.map(|it| &it.name).or(self.former.get(&node)).map_or_else(|| node.to_string(), String::clone)
+        if let Some(member) = self.candidates.iter().find(|candidate| candidate.node == node) {
+            return member.name.clone();
+        }
+        self.former.get(&node).cloned().unwrap_or_else(|| node.to_string())
     }
 
-    /// The hosts as a project sees them that waits longer than usual. `None`: they are the same.
+    /// The hosts as a project with this patience sees them: a lost host that it still waits for is
+    /// only silent. `None`: it waits for none.
     pub(super) fn with_patience(&self, patience: Patience) -> Option<Self> {
-        let is_awaited = |ms: u64| match patience {
+        let is_awaited = |away_ms: u64| match patience {
             Patience::Usual => false,
-            Patience::For(most) => ms < most,
+            Patience::For(most_ms) => away_ms < most_ms,
             Patience::Endless => true,
         };
-        let mut awaited = self.away_ms.iter().filter(|(_, ms)| is_awaited(**ms)).peekable();
-        awaited.peek()?;
+        let awaited = Vec::from_iter(self.away_ms.iter().filter(|(_, away_ms)| is_awaited(**away_ms)));
+        if awaited.is_empty() {
+            return None;
+        }
+
         let mut hosts = self.clone();
-        hosts.states.extend(awaited.map(|(node, _)| (*node, HostState::Silent)));
+        for (node, _) in awaited {
+            hosts.states.insert(*node, HostState::Silent);
+        }
         Some(hosts)
     }
 
     /// Those of these nodes that meet a wish, or all if none does.
     pub(super) fn prefer(&self, nodes: Vec<NodeId>, is_good: impl Fn(&Candidate) -> bool) -> Vec<NodeId> {
-        let among = std::collections::BTreeSet::from_iter(&nodes);
-        let good = self.candidates.iter().filter(|it| among.contains(&it.node) && is_good(it));
-        Some(good.map(|it| it.node).collect::<Vec<_>>()).filter(|good| !good.is_empty()).unwrap_or(nodes)
+        let among = BTreeSet::from_iter(&nodes);
+        let good = self.candidates.iter().filter(|host| among.contains(&host.node) && is_good(host));
+        let good = Vec::from_iter(good.map(|host| host.node));
+        if good.is_empty() { nodes } else { good }
     }
 
     pub fn zone(&self, node: NodeId) -> Option<&str> {
-        self.candidates.iter().find(|it| it.node == node)?.zone.as_deref()
+        self.candidates.iter().find(|host| host.node == node)?.zone.as_deref()
     }
 
     /// The ready hosts that meet all constraints, or why there is none.
     pub(super) fn able<'a>(
         &self,
-        all: impl IntoIterator<Item = &'a PlacementConstraints>,
+        constraints: impl IntoIterator<Item = &'a PlacementConstraints>,
     ) -> Result<Vec<NodeId>, String> {
-        let (any, mut left) = (PlacementConstraints::default(), Cow::Borrowed(&self.candidates));
-        for places in all.into_iter().filter(|places| **places != any) {
-            left.to_mut().retain(|candidate| places.on.is_empty() || places.on.contains(&candidate.node));
-            let able = eligible(&left, &places.requirements).map_err(|error| error.to_string())?.all();
-            let able = std::collections::BTreeSet::from_iter(able);
-            left.to_mut().retain(|candidate| able.contains(&candidate.node));
+        let unconstrained = PlacementConstraints::default();
+        // Most services have no constraints, and then the candidates need not be copied.
+        let mut remaining = Cow::Borrowed(&self.candidates);
+        for places in constraints.into_iter().filter(|places| **places != unconstrained) {
+            let hosts = remaining.to_mut();
+            hosts.retain(|host| places.on.is_empty() || places.on.contains(&host.node));
+            let able = eligible(hosts, &places.requirements).map_err(|error| error.to_string())?.all();
+            let able = BTreeSet::from_iter(able);
+            hosts.retain(|host| able.contains(&host.node));
         }
-        Ok(eligible(&left, &any.requirements).map_err(|error| error.to_string())?.all())
+        Ok(eligible(&remaining, &unconstrained.requirements).map_err(|error| error.to_string())?.all())
     }
 
-    /// Of the nodes `among`, the one with the fewest containers `there`, and then the least load.
-    pub(super) fn best(&self, among: &[NodeId], there: &BTreeMap<NodeId, u32>, lot: u64) -> Option<NodeId> {
-        let among = std::collections::BTreeSet::from_iter(among);
-        let left: Vec<Candidate> =
-            self.candidates.iter().filter(|it| among.contains(&it.node)).cloned().collect();
-        let requirements = Default::default();
-        let able = eligible(&left, &requirements).ok()?.drawn_by(lot);
-        able.spread(1, there).pop().map(|part| part.node)
+    /// Of the nodes `among`, the one with the fewest containers in `containers_on`, and then the
+    /// least load.
+    pub(super) fn best(
+        &self,
+        among: &[NodeId],
+        containers_on: &BTreeMap<NodeId, u32>,
+        lot: u64,
+    ) -> Option<NodeId> {
+        let among = BTreeSet::from_iter(among);
+        let hosts: Vec<Candidate> =
+            self.candidates.iter().filter(|host| among.contains(&host.node)).cloned().collect();
+
+        let no_requirements = Default::default();
+        let able = eligible(&hosts, &no_requirements).ok()?.drawn_by(lot);
+        able.spread(1, containers_on).pop().map(|part| part.node)
     }
 }

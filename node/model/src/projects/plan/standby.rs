@@ -1,0 +1,110 @@
+//! Chooses the standby of a project: the host that takes over if the project's host dies. It
+//! fetches the images and files beforehand.
+
+use std::collections::BTreeMap;
+
+use longshore_core::NodeId;
+
+use super::{HostState, Planner, Preparation};
+use crate::operations::placement::lot;
+use crate::projects::command::Step;
+use crate::projects::record::{Phase, Standby};
+use crate::projects::service::Service;
+
+impl<'a> Planner<'a> {
+    /// Chooses and prepares the standby. Returns whether that is done, or there can be none.
+    pub(super) fn prepare_standby(&mut self) -> bool {
+        let Some(home) = self.home_node() else { return true };
+        let services = self.services_for_standby();
+        if services.is_empty() || self.project.is_test() {
+            return true;
+        }
+
+        match self.project.standby.filter(|standby| self.can_stay_standby(standby.node, home)) {
+            Some(standby) if standby.is_ready => true,
+            Some(standby) => {
+                self.let_standby_fetch(standby.node, &services);
+                false
+            }
+            None => {
+                let Some(node) = self.standby_of_guide(home).or_else(|| self.new_standby(home)) else {
+                    return true;
+                };
+                self.plan.steps.push(Step::Standby(Standby { node, is_ready: false }));
+                false
+            }
+        }
+    }
+
+    /// The services that a standby prepares. A project with data can only fail over from a recovery
+    /// point. Without one, the standby just keeps a second copy of files and build contexts.
+    fn services_for_standby(&self) -> Vec<&'a Service> {
+        let services = &self.project.services;
+        let has_point = !self.info.holders.is_empty();
+        let can_fail_over = has_point || services.iter().all(|service| service.lasting_pins().is_empty());
+
+        let has_archives = |service: &Service| service.setup().archives().next().is_some();
+        let is_needed =
+            |service: &&Service| service.needs_image() && (can_fail_over || has_archives(service));
+        services.iter().filter(is_needed).collect()
+    }
+
+    fn can_stay_standby(&self, node: NodeId, home: NodeId) -> bool {
+        if let Some(of_guide) = self.standby_of_guide(home) {
+            return node == of_guide;
+        }
+        // A project's patience is only for the hosts of its containers.
+        if self.hosts.is_away(node) {
+            return false;
+        }
+        match self.hosts.state(node) {
+            HostState::Ready => self.possible_standbys(home).contains(&node),
+            state => node != home && !state.must_be_left(),
+        }
+    }
+
+    /// Projects on one network fail over together, so each takes the standby of their guide if it
+    /// can run there.
+    fn standby_of_guide(&self, home: NodeId) -> Option<NodeId> {
+        let node = self.guide()?.standby?;
+        let is_possible = node != home && self.possible_homes().is_ok_and(|able| able.contains(&node));
+        is_possible.then_some(node)
+    }
+
+    /// The better of two possible hosts that are drawn by lot. A standby adds no load, so the best
+    /// of all would be the same for every project, and would get them all in a failover.
+    fn new_standby(&self, home: NodeId) -> Option<NodeId> {
+        let name = self.project.name.as_str();
+        let mut drawn = self.with_memory(self.possible_standbys(home));
+        drawn.sort_by_cached_key(|node| lot(&[name.as_bytes(), &node.0.to_le_bytes()]));
+        drawn.chunks(2).find_map(|pair| self.best(pair, &BTreeMap::new()))
+    }
+
+    /// The hosts that are equally good as the standby: holders of the project's newest point, and
+    /// of those the ones in another zone.
+    fn possible_standbys(&self, home: NodeId) -> Vec<NodeId> {
+        let mut able = self.possible_homes().unwrap_or_default();
+        able.retain(|node| *node != home);
+
+        let home_zone = self.hosts.zone(home);
+        let holders = self.hosts.prefer(able, |host| self.info.holders.contains(&host.node));
+        self.hosts.prefer(holders, |host| host.zone.as_deref() != home_zone)
+    }
+
+    /// Asks the standby for the images and files, and marks it as ready once it has tried all. What
+    /// it cannot get does not fail the deploy.
+    fn let_standby_fetch(&mut self, node: NodeId, services: &[&Service]) {
+        let mut is_ready = true;
+        for service in services {
+            let Preparation::Working(what) = self.preparation(service, node) else { continue };
+            is_ready = false;
+            if self.project.phase == Phase::Deploying {
+                self.wait(service, format!("{what} on {}, the standby", self.hosts.name(node)));
+            }
+        }
+
+        if is_ready {
+            self.plan.steps.push(Step::Standby(Standby { node, is_ready }));
+        }
+    }
+}
