@@ -101,31 +101,31 @@ struct Request {
     body: Bytes,
 }
 
-pub(super) async fn api(session: &mut CliContext<'_>, args: ApiArgs) -> Result<(), CliError> {
+pub(super) async fn api(cli: &mut CliContext<'_>, args: ApiArgs) -> Result<(), CliError> {
     let include = args.include;
-    let Request { method, path, headers, body } = request(session, args)?;
+    let Request { method, path, headers, body } = request(cli, args)?;
     let reply = tokio::select! {
         biased;
-        () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
-        reply = session.client.raw(method.clone(), &path, headers, body) => reply?,
+        () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+        reply = cli.client.raw(method.clone(), &path, headers, body) => reply?,
     };
     if include {
-        session.print(&head(&reply))?;
+        cli.print(&head(&reply))?;
     }
     if !reply.status.is_success() {
-        return Err(failed(session, &method, &path, reply).await?);
+        return Err(failed(cli, &method, &path, reply).await?);
     }
     // Format JSON for people only: programs get exactly what the node sent.
-    match session.terminal.stdout_is_terminal && is_of_type(&reply.headers, "application/json") {
+    match cli.terminal.stdout_is_terminal && is_of_type(&reply.headers, "application/json") {
         true => {
-            let body = whole(session, reply).await?;
-            print_json(session, &body)
+            let body = whole(cli, reply).await?;
+            print_json(cli, &body)
         }
-        false => stream(session, reply).await,
+        false => stream(cli, reply).await,
     }
 }
 
-fn request(session: &mut CliContext<'_>, args: ApiArgs) -> Result<Request, CliError> {
+fn request(cli: &mut CliContext<'_>, args: ApiArgs) -> Result<Request, CliError> {
     let usage = |message: String| CliError::new(Exit::Usage, message);
     let (method, path) = match args.second {
         Some(path) => (Some(args.first), path),
@@ -152,7 +152,7 @@ fn request(session: &mut CliContext<'_>, args: ApiArgs) -> Result<Request, CliEr
         headers.append(name, value);
     }
     let body = if let Some(file) = &args.input {
-        Some(read_input(session, file)?)
+        Some(read_input(cli, file)?)
     } else if fields.is_empty() {
         None
     } else if method == Method::GET || method == Method::HEAD {
@@ -190,14 +190,14 @@ fn query_pair(key: &str, value: &Value) -> String {
     format!("{}={}", encode(key), encode(&text))
 }
 
-fn read_input(session: &mut CliContext<'_>, file: &Path) -> Result<Bytes, CliError> {
+fn read_input(cli: &mut CliContext<'_>, file: &Path) -> Result<Bytes, CliError> {
     let is_stdin = file == Path::new("-");
     let name = if is_stdin { "standard input".to_owned() } else { file.display().to_string() };
     let mut body = Vec::new();
     // One byte more than the limit, to detect a longer input.
     let limit = INPUT_MAX_BYTES as u64 + 1;
     let read = match is_stdin {
-        true => (&mut session.terminal.stdin).take(limit).read_to_end(&mut body),
+        true => (&mut cli.terminal.stdin).take(limit).read_to_end(&mut body),
         false => std::fs::File::open(file).and_then(|opened| opened.take(limit).read_to_end(&mut body)),
     };
     read.map_err(|error| CliError::new(Exit::Usage, format!("cannot read {name}: {error}")))?;
@@ -226,11 +226,11 @@ fn is_of_type(headers: &HeaderMap, media_type: &str) -> bool {
 }
 
 /// Prints the body as it arrives. A watch whose last line is an error has failed.
-async fn stream(session: &mut CliContext<'_>, mut reply: RawReply) -> Result<(), CliError> {
+async fn stream(cli: &mut CliContext<'_>, mut reply: RawReply) -> Result<(), CliError> {
     let is_watch = is_of_type(&reply.headers, "application/x-ndjson");
     let mut last_line = Vec::new();
-    while let Some(bytes) = next(session, &mut reply).await? {
-        session.terminal.print_bytes(&bytes)?;
+    while let Some(bytes) = next(cli, &mut reply).await? {
+        cli.terminal.print_bytes(&bytes)?;
         if is_watch {
             keep_last_line(&mut last_line, &bytes);
         }
@@ -250,17 +250,17 @@ fn keep_last_line(line: &mut Vec<u8>, bytes: &[u8]) {
     line.drain(..begin.max(line.len().saturating_sub(LAST_LINE_MAX_BYTES)));
 }
 
-async fn next(session: &mut CliContext<'_>, reply: &mut RawReply) -> Result<Option<Bytes>, CliError> {
+async fn next(cli: &mut CliContext<'_>, reply: &mut RawReply) -> Result<Option<Bytes>, CliError> {
     tokio::select! {
         biased;
-        () = &mut session.interrupt => Err(CliError::quiet(Exit::Interrupted)),
+        () = &mut cli.interrupt => Err(CliError::quiet(Exit::Interrupted)),
         bytes = reply.chunk() => Ok(bytes?),
     }
 }
 
-async fn whole(session: &mut CliContext<'_>, mut reply: RawReply) -> Result<Vec<u8>, CliError> {
+async fn whole(cli: &mut CliContext<'_>, mut reply: RawReply) -> Result<Vec<u8>, CliError> {
     let mut body = Vec::new();
-    while let Some(bytes) = next(session, &mut reply).await? {
+    while let Some(bytes) = next(cli, &mut reply).await? {
         body.extend_from_slice(&bytes);
         if body.len() > REPLY_MAX_BYTES {
             return Err(CliError::new(
@@ -273,25 +273,25 @@ async fn whole(session: &mut CliContext<'_>, mut reply: RawReply) -> Result<Vec<
     Ok(body)
 }
 
-fn print_json(session: &mut CliContext<'_>, body: &[u8]) -> Result<(), CliError> {
+fn print_json(cli: &mut CliContext<'_>, body: &[u8]) -> Result<(), CliError> {
     match serde_json::from_slice::<Value>(body) {
-        Ok(value) => session.print(&output::json(&value)),
-        Err(_) => session.terminal.print_bytes(body),
+        Ok(value) => cli.print(&output::json(&value)),
+        Err(_) => cli.terminal.print_bytes(body),
     }
 }
 
 /// Prints the body of a reply that is an error, and returns the error.
 async fn failed(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     method: &Method,
     path: &str,
     reply: RawReply,
 ) -> Result<CliError, CliError> {
     let (status, headers) = (reply.status, reply.headers.clone());
-    let body = whole(session, reply).await?;
-    match session.terminal.stdout_is_terminal {
-        true => print_json(session, &body)?,
-        false => session.terminal.print_bytes(&body)?,
+    let body = whole(cli, reply).await?;
+    match cli.terminal.stdout_is_terminal {
+        true => print_json(cli, &body)?,
+        false => cli.terminal.print_bytes(&body)?,
     }
     let mut error = match serde_json::from_slice::<ApiError>(&body) {
         Ok(error) => CliError::from(error),

@@ -48,8 +48,8 @@ impl AttachOptions {
 
     /// # Errors
     /// If a terminal is requested and standard input is not one.
-    pub(super) fn check(self, session: &CliContext<'_>) -> Result<(), CliError> {
-        match self.terminal && self.input && !session.terminal.stdin_is_terminal {
+    pub(super) fn check(self, cli: &CliContext<'_>) -> Result<(), CliError> {
+        match self.terminal && self.input && !cli.terminal.stdin_is_terminal {
             true => Err(CliError::new(Exit::Usage, "standard input is not a terminal")
                 .hint("omit -t: -i alone passes a pipe or a file on")),
             false => Ok(()),
@@ -77,7 +77,7 @@ impl Drop for RawMode {
 /// Connects the terminal to a process until the process ends, or until the user detaches. After
 /// that the process keeps running.
 pub(super) async fn run_interactive(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     container: &str,
     exec: ExecRequest,
     attached: AttachOptions,
@@ -88,20 +88,20 @@ pub(super) async fn run_interactive(
     // Before the size is read: the window may change while the process starts.
     let resized = attached.terminal.then(signals::resized);
     let request = AttachRequest { exec, terminal: attached.terminal.then(size), files: None };
-    let watch = session.client.attach(container, &request, input).await.map_err(streams::with_list_hint)?;
+    let watch = cli.client.attach(container, &request, input).await.map_err(streams::with_list_hint)?;
     let raw = if attached.terminal && attached.input { Some(RawMode::begin()?) } else { None };
     let has_detached = Arc::new(AtomicBool::new(false));
     if attached.input {
-        spawn_input_reader(session, attached, typed.clone(), Arc::clone(&has_detached));
+        spawn_input_reader(cli, attached, typed.clone(), Arc::clone(&has_detached));
     }
     let end = tokio::select! {
         biased;
-        end = streams::show(session, watch, printer) => end,
+        end = streams::show(cli, watch, printer) => end,
         never = follow_size(typed, resized) => match never {},
     };
     drop(raw);
     if has_detached.load(Ordering::Relaxed) {
-        session.terminal.report(&format!("\nDetached; {container} keeps running.\n"));
+        cli.terminal.report(&format!("\nDetached; {container} keeps running.\n"));
         return Ok(StreamEnd::Exit(0));
     }
     end
@@ -112,12 +112,12 @@ pub(super) async fn run_interactive(
     reason = "a task that waits for a key would delay the end of the program"
 )]
 fn spawn_input_reader(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     attached: AttachOptions,
     typed: mpsc::Sender<InputView>,
     has_detached: Arc<AtomicBool>,
 ) {
-    let keyboard = std::mem::replace(&mut session.terminal.stdin, Box::new(io::empty()));
+    let keyboard = std::mem::replace(&mut cli.terminal.stdin, Box::new(io::empty()));
     std::thread::spawn(move || forward_input(keyboard, &typed, attached.terminal, &has_detached));
 }
 

@@ -163,29 +163,28 @@ fn condition(absent: bool, present: bool, version: Option<u64>) -> KeyCondition 
     }
 }
 
-pub(super) async fn cache(session: &mut CliContext<'_>, command: CacheCommand) -> Result<(), CliError> {
+pub(super) async fn cache(cli: &mut CliContext<'_>, command: CacheCommand) -> Result<(), CliError> {
     match command {
         CacheCommand::Get { name } => {
             let (namespace, key) = name.into_parts();
-            match session.client.get_key(&namespace, &key).await? {
-                Some(found) => session.terminal.print_value(&found.value),
+            match cli.client.get_key(&namespace, &key).await? {
+                Some(found) => cli.terminal.print_value(&found.value),
                 None => Err(no_such_key(&namespace, &key)),
             }
         }
-        CacheCommand::Set(args) => set(session, args).await,
+        CacheCommand::Set(args) => set(cli, args).await,
         CacheCommand::Del(args) => {
             let (namespace, key) = args.name.into_parts();
             let condition = condition(false, args.if_present, args.if_version);
-            let deleted =
-                session.client.delete_key(&namespace, &key, condition).await.map_err(write_error)?;
-            session.show(args.format.format, &deleted, |view, _| {
+            let deleted = cli.client.delete_key(&namespace, &key, condition).await.map_err(write_error)?;
+            cli.show(args.format.format, &deleted, |view, _| {
                 (if view.deleted { "deleted\n" } else { "there was no such key\n" }).to_owned()
             })
         }
-        CacheCommand::Scan(args) => scan(session, args).await,
-        CacheCommand::Top(args) => cache_top::top(session, args).await,
-        CacheCommand::Namespace(command) => namespaces::namespace(session, command).await,
-        CacheCommand::Bench(args) => bench::bench(session, args).await,
+        CacheCommand::Scan(args) => scan(cli, args).await,
+        CacheCommand::Top(args) => cache_top::top(cli, args).await,
+        CacheCommand::Namespace(command) => namespaces::namespace(cli, command).await,
+        CacheCommand::Bench(args) => bench::bench(cli, args).await,
     }
 }
 
@@ -213,10 +212,10 @@ fn write_error(error: ClientError) -> CliError {
     }
 }
 
-async fn set(session: &mut CliContext<'_>, args: SetArgs) -> Result<(), CliError> {
+async fn set(cli: &mut CliContext<'_>, args: SetArgs) -> Result<(), CliError> {
     let (namespace, key) = args.name.into_parts();
     let value = match args.value.to_str() {
-        Some("-") => session.terminal.read_value(VALUE_BYTES_MAX)?,
+        Some("-") => cli.terminal.read_value(VALUE_BYTES_MAX)?,
         _ => args.value.into_vec(),
     };
     let lifetime = match (args.keep_ttl, args.ttl) {
@@ -225,14 +224,14 @@ async fn set(session: &mut CliContext<'_>, args: SetArgs) -> Result<(), CliError
         _ => KeyLifetime::Forever,
     };
     let condition = condition(args.if_absent, args.if_present, args.if_version);
-    let set = session.client.set_key(&namespace, &key, Bytes::from(value), lifetime, condition).await;
-    session.show(args.format.format, &set.map_err(write_error)?, |view, _| {
+    let set = cli.client.set_key(&namespace, &key, Bytes::from(value), lifetime, condition).await;
+    cli.show(args.format.format, &set.map_err(write_error)?, |view, _| {
         let ttl = view.ttl_ms.map_or(String::new(), |ms| format!(", expires in {}", output::span(ms)));
         format!("version {}{ttl}\n", view.version)
     })
 }
 
-async fn scan(session: &mut CliContext<'_>, args: ScanArgs) -> Result<(), CliError> {
+async fn scan(cli: &mut CliContext<'_>, args: ScanArgs) -> Result<(), CliError> {
     let mut query = KeyScanQuery {
         prefix: args.prefix.map(OsString::into_vec).unwrap_or_default(),
         after: args.after.map(OsString::into_vec),
@@ -243,7 +242,7 @@ async fn scan(session: &mut CliContext<'_>, args: ScanArgs) -> Result<(), CliErr
     loop {
         let left = args.limit - all.entries.len() as u32;
         query.limit = Some(left.min(SCAN_KEYS_MAX as u32));
-        let page = session.client.scan_keys(&args.namespace, &query).await?;
+        let page = cli.client.scan_keys(&args.namespace, &query).await?;
         all.entries.extend(page.entries.into_iter().take(left as usize));
         let next = page.next.as_ref().and_then(BytesView::bytes);
         all.next = page.next;
@@ -259,13 +258,11 @@ async fn scan(session: &mut CliContext<'_>, args: ScanArgs) -> Result<(), CliErr
             keys.extend(entry.key.bytes().unwrap_or_default());
             keys.push(b'\n');
         }
-        return session.terminal.print_value(&keys);
+        return cli.terminal.print_value(&keys);
     }
-    session.show(args.format, &all, render_page)?;
+    cli.show(args.format, &all, render_page)?;
     if all.next.is_some() && args.format == Format::Table {
-        session
-            .terminal
-            .report("note: there are more keys; continue with --after LAST-KEY, or raise --limit\n");
+        cli.terminal.report("note: there are more keys; continue with --after LAST-KEY, or raise --limit\n");
     }
     Ok(())
 }

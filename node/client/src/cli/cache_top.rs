@@ -33,18 +33,18 @@ pub(super) struct CacheTopArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn top(session: &mut CliContext<'_>, args: CacheTopArgs) -> Result<(), CliError> {
-    let activity = session.client.cache_activity().await?;
-    let has_terminal = session.terminal.stdin_is_terminal && session.terminal.stdout_is_terminal;
+pub(super) async fn top(cli: &mut CliContext<'_>, args: CacheTopArgs) -> Result<(), CliError> {
+    let activity = cli.client.cache_activity().await?;
+    let has_terminal = cli.terminal.stdin_is_terminal && cli.terminal.stdout_is_terminal;
     if args.once || args.format.format == Format::Json || !has_terminal {
-        return session.show(args.format.format, &activity, render);
+        return cli.show(args.format.format, &activity, render);
     }
     let no_terminal = |error| {
         CliError::new(Exit::Failed, format!("the terminal cannot be used: {error}"))
             .hint("use `longshore cache top --once` to print one frame")
     };
-    let client = session.client.clone();
-    let mut screen = Screen::open(&mut session.terminal.stdout).map_err(no_terminal)?;
+    let client = cli.client.clone();
+    let mut screen = Screen::open(&mut cli.terminal.stdout).map_err(no_terminal)?;
     let (mut stop, mut keys) = (std::pin::pin!(signals::stop_requested()), EventStream::new());
     let frames = futures_util::stream::repeat(()).then(|()| async {
         Runtime::sleep(REFRESH).await;

@@ -45,11 +45,11 @@ impl<'a> CliContext<'a> {
         let verbose = global.verbose;
         let result = block_on(async {
             let interrupt = super::signals::interrupt();
-            let mut session = CliContext { client, others, terminal, interrupt };
+            let mut cli = CliContext { client, others, terminal, interrupt };
             if let Some((name, folder)) = &global.implied_project {
-                super::deploy::check_implied(&session, name, folder).await?;
+                super::deploy::check_implied(&cli, name, folder).await?;
             }
-            command(&mut session).await
+            command(&mut cli).await
         })?;
         result.map_err(|error| match verbose {
             true => error,

@@ -163,7 +163,7 @@ pub(super) struct RemoveArgs {
     pub(super) containers: ContainersArgs,
 }
 
-pub(super) async fn run(session: &mut CliContext<'_>, args: RunArgs) -> Result<(), CliError> {
+pub(super) async fn run(cli: &mut CliContext<'_>, args: RunArgs) -> Result<(), CliError> {
     let RunArgs {
         image,
         command,
@@ -176,7 +176,7 @@ pub(super) async fn run(session: &mut CliContext<'_>, args: RunArgs) -> Result<(
         place,
         mut how,
     } = args;
-    let env = variables(&container, session.terminal)?;
+    let env = variables(&container, cli.terminal)?;
     let labels = labels(&container)?;
     let request = RunRequest {
         image,
@@ -203,7 +203,7 @@ pub(super) async fn run(session: &mut CliContext<'_>, args: RunArgs) -> Result<(
     match (points.schedule(&unscheduled)?, points.failover()?) {
         (Some(schedule), failover) => {
             let backup = points.backup(&unscheduled);
-            protect(session, (schedule, failover, backup), points.wait, &request, &mut how).await?
+            protect(cli, (schedule, failover, backup), points.wait, &request, &mut how).await?
         }
         (None, Some(FailoverMode::Auto { .. })) => {
             return Err(
@@ -214,15 +214,15 @@ pub(super) async fn run(session: &mut CliContext<'_>, args: RunArgs) -> Result<(
     }
     let is_set = |name| is_set(&request.options, name);
     if !how.is_detached() && (!attach.is_empty() || is_set("interactive") || is_set("tty")) {
-        return run_attached(session, request, place, how, &attach).await;
+        return run_attached(cli, request, place, how, &attach).await;
     }
     let action = Action::Run(Box::new(request));
-    submit::submit_and_follow(session, action, StrategyArg::Distributed, place, how).await
+    submit::submit_and_follow(cli, action, StrategyArg::Distributed, place, how).await
 }
 
 /// Gives the run's session a schedule of recovery points, unless it has one.
 async fn protect(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     (schedule, failover, backup): (PointSchedule, Option<FailoverMode>, BackupEdit),
     wait: Option<std::time::Duration>,
     request: &RunRequest,
@@ -244,21 +244,21 @@ async fn protect(
         keep_schedule: true,
         ..SessionEdit::default()
     };
-    super::points::waits::check_fleet(session, wait).await?;
-    if let Ok(present @ SessionView { schedule: None, .. }) = session.client.inspect_session(name).await {
-        let confirmed = confirm_expiry(session, &present, &edit, false).await;
+    super::points::waits::check_fleet(cli, wait).await?;
+    if let Ok(present @ SessionView { schedule: None, .. }) = cli.client.inspect_session(name).await {
+        let confirmed = confirm_expiry(cli, &present, &edit, false).await;
         confirmed.map_err(|error| error.hint("give --points a longer `keep`"))?;
     }
-    let view = session.client.edit_session(name, &edit).await?;
+    let view = cli.client.edit_session(name, &edit).await?;
     let has =
         view.failover.map_or(FailoverMode::Manual, |it| FailoverMode::Auto { max_loss_ms: it.max_loss_ms });
     if view.schedule != Some(schedule) || failover.is_some_and(|asked| asked != has) {
-        session.terminal.report(&format!(
+        cli.terminal.report(&format!(
             "note: {name} keeps its schedule and failover; `longshore project set` changes them\n"
         ));
         return Ok(());
     }
-    super::points::waits::set_wait(session, name, wait).await
+    super::points::waits::set_wait(cli, name, wait).await
 }
 
 /// Whether a boolean option is given and true.
@@ -269,7 +269,7 @@ fn is_set(options: &RunOptions, name: &str) -> bool {
 
 /// Creates the container and attaches to it before it writes any output.
 async fn run_attached(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut request: RunRequest,
     place: PlacementArgs,
     how: SubmitArgs,
@@ -281,10 +281,10 @@ async fn run_attached(
     }
     let input = chosen.contains(&StreamArg::Stdin) || is_set(&request.options, "interactive");
     let attached = AttachOptions { input, terminal: is_set(&request.options, "tty") };
-    attached.check(session)?;
+    attached.check(cli)?;
     request.options.insert("attach".to_owned(), vec!["true".to_owned()]);
     let action = Action::Run(Box::new(request));
-    let made = submit::submit_and_wait(session, action, StrategyArg::Distributed, place, how).await?;
+    let made = submit::submit_and_wait(cli, action, StrategyArg::Distributed, place, how).await?;
     let part = made.sub_operations.first();
     let (part, id) = part
         .and_then(|part| Some((part, part.result.clone()?)))
@@ -296,8 +296,8 @@ async fn run_attached(
         _ => None,
     };
     let mut printer = Printer::only(only);
-    let end = attach::run_interactive(session, &id, exec, attached, &mut printer).await?;
-    streams::ended(session, end)
+    let end = attach::run_interactive(cli, &id, exec, attached, &mut printer).await?;
+    streams::ended(cli, end)
 }
 
 /// Whole seconds, rounded up, so that a short duration does not become 0.
@@ -379,16 +379,16 @@ fn variable(text: &str, terminal: &Terminal) -> Option<(String, Option<String>)>
     }
 }
 
-pub(super) async fn stop(session: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
-    let grace_s = checked_grace(session, &args).await?;
+pub(super) async fn stop(cli: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
+    let grace_s = checked_grace(cli, &args).await?;
     let act = |containers| Action::Stop { containers, grace_s };
-    change(session, args.containers, RunChange::Stop, act).await
+    change(cli, args.containers, RunChange::Stop, act).await
 }
 
-async fn checked_grace(session: &mut CliContext<'_>, args: &StopArgs) -> Result<Option<u32>, CliError> {
+async fn checked_grace(cli: &mut CliContext<'_>, args: &StopArgs) -> Result<Option<u32>, CliError> {
     let grace_s = args.grace.map(seconds);
     if grace_s.is_some()
-        && let Some((name, _)) = runs_named(session, &args.containers).await?.first()
+        && let Some((name, _)) = runs_named(cli, &args.containers).await?.first()
     {
         let message = format!(
             "--grace cannot be used with {name}: it is a service, and its containers have their own stop timeout"
@@ -399,33 +399,33 @@ async fn checked_grace(session: &mut CliContext<'_>, args: &StopArgs) -> Result<
     Ok(grace_s)
 }
 
-pub(super) async fn start(session: &mut CliContext<'_>, args: ContainersArgs) -> Result<(), CliError> {
-    change(session, args, RunChange::Start, |containers| Action::Start { containers }).await
+pub(super) async fn start(cli: &mut CliContext<'_>, args: ContainersArgs) -> Result<(), CliError> {
+    change(cli, args, RunChange::Start, |containers| Action::Start { containers }).await
 }
 
-pub(super) async fn remove(session: &mut CliContext<'_>, args: RemoveArgs) -> Result<(), CliError> {
+pub(super) async fn remove(cli: &mut CliContext<'_>, args: RemoveArgs) -> Result<(), CliError> {
     let RemoveArgs { force, containers } = args;
     if !force {
-        let runs = runs_named(session, &containers).await?;
+        let runs = runs_named(cli, &containers).await?;
         if let Some((name, _)) = runs.iter().find(|(_, run)| !run.stopped) {
             let message = format!("{name} is a service that is not stopped");
             return Err(CliError::new(Exit::Failed, message)
                 .hint(format!("stop it first with `longshore stop {name}`, or remove it with --force")));
         }
     }
-    change(session, containers, RunChange::Remove, |containers| Action::Rm { containers, force }).await
+    change(cli, containers, RunChange::Remove, |containers| Action::Rm { containers, force }).await
 }
 
 /// The given names that are runs.
 async fn runs_named(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     args: &ContainersArgs,
 ) -> Result<Vec<(String, RunView)>, CliError> {
     // `--on` selects containers on one node. A run may have copies on many.
     if args.on.is_some() {
         return Ok(Vec::new());
     }
-    let runs = session.client.list_runs().await?;
+    let runs = cli.client.list_runs().await?;
     let is = |run: &RunView, name: &str| run.id == name || run.name.as_deref() == Some(name);
     let found = args
         .names
@@ -437,27 +437,27 @@ async fn runs_named(
 /// Changes runs in the replicated state; the nodes then adapt their containers. For all other names
 /// it submits an operation.
 async fn change(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     args: ContainersArgs,
     change: RunChange,
     act: impl FnOnce(Vec<String>) -> Action,
 ) -> Result<(), CliError> {
-    let runs = runs_named(session, &args).await?;
+    let runs = runs_named(cli, &args).await?;
     let mut changed = Vec::new();
     for (name, _) in &runs {
-        changed.push(session.client.change_run(name, change).await?);
+        changed.push(cli.client.change_run(name, change).await?);
     }
     let names: BTreeSet<&String> = runs.iter().map(|(name, _)| name).collect();
     let rest: Vec<String> = args.names.iter().filter(|name| !names.contains(name)).cloned().collect();
     if !changed.is_empty() {
         let before: Vec<&RunView> = runs.iter().map(|(_, run)| run).collect();
-        print_changes(session, &before, &changed, change, &args.how)?;
+        print_changes(cli, &before, &changed, change, &args.how)?;
     }
     if rest.is_empty() {
         return Ok(());
     }
     let place = PlacementArgs::on_node(args.on);
-    submit::submit_and_follow(session, act(rest), StrategyArg::Local, place, args.how).await
+    submit::submit_and_follow(cli, act(rest), StrategyArg::Local, place, args.how).await
 }
 
 /// The effect of a change on a run, given the run's earlier state.
@@ -474,7 +474,7 @@ fn done(change: RunChange, before: &RunView) -> &'static str {
 }
 
 fn print_changes(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     before: &[&RunView],
     runs: &[RunView],
     change: RunChange,
@@ -482,16 +482,16 @@ fn print_changes(
 ) -> Result<(), CliError> {
     if how.is_quiet() {
         let ids: String = runs.iter().map(|run| format!("{}\n", run.id)).collect();
-        return session.print(&ids);
+        return cli.print(&ids);
     }
     if how.format() == Format::Json || change != RunChange::Remove {
-        session.show(how.format(), &runs, |runs, colour| render_runs(runs, colour))?;
+        cli.show(how.format(), &runs, |runs, colour| render_runs(runs, colour))?;
     }
     if how.format() == Format::Table {
         let line =
             |run: &&RunView| format!("run {}: {}\n", run.name.as_ref().unwrap_or(&run.id), done(change, run));
         let lines: String = before.iter().map(line).collect();
-        session.print(&lines)?;
+        cli.print(&lines)?;
     }
     Ok(())
 }

@@ -52,7 +52,7 @@ pub(crate) struct BundleArgs {
     output: Option<PathBuf>,
 }
 
-pub(super) async fn debug(session: &mut CliContext<'_>, command: DebugCommand) -> Result<(), CliError> {
+pub(super) async fn debug(cli: &mut CliContext<'_>, command: DebugCommand) -> Result<(), CliError> {
     let DebugCommand::Bundle(BundleArgs { output }) = command;
     let seconds = (Runtime::unix_time_ms() / 1_000) as i64;
     let now = DateTime::<Utc>::from_timestamp(seconds, 0).unwrap_or_default();
@@ -66,7 +66,7 @@ pub(super) async fn debug(session: &mut CliContext<'_>, command: DebugCommand) -
         return Err(failed(std::io::ErrorKind::AlreadyExists.into()));
     }
     // Fails at once if there is no node to ask.
-    let nodes = session.client.list_nodes().await?.nodes;
+    let nodes = cli.client.list_nodes().await?.nodes;
     let mut pages: Vec<(String, String)> =
         PAGES.iter().map(|(file, page)| ((*file).to_owned(), (*page).to_owned())).collect();
     let members = nodes.iter().filter(|node| node.state != NodeState::Left);
@@ -80,8 +80,8 @@ pub(super) async fn debug(session: &mut CliContext<'_>, command: DebugCommand) -
     for (name, page) in pages {
         let read = tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
-            read = session.client.document(&page) => read,
+            () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+            read = cli.client.document(&page) => read,
         };
         match read {
             Ok(body) => bundle.add(&name, &body).map_err(failed)?,
@@ -100,9 +100,9 @@ pub(super) async fn debug(session: &mut CliContext<'_>, command: DebugCommand) -
     drop(bundle);
     file.commit(false).map_err(failed)?;
     for missing in missing {
-        session.terminal.report(&format!("note: without {missing}"));
+        cli.terminal.report(&format!("note: without {missing}"));
     }
-    session.print(&format!("{}\n", path.display()))
+    cli.print(&format!("{}\n", path.display()))
 }
 
 struct Bundle<'a> {

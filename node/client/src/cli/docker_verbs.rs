@@ -144,36 +144,36 @@ Examples:
     Images(EngineListArgs),
 }
 
-pub(super) async fn run(session: &mut CliContext<'_>, verb: DockerVerb) -> Result<(), CliError> {
+pub(super) async fn run(cli: &mut CliContext<'_>, verb: DockerVerb) -> Result<(), CliError> {
     match verb {
-        DockerVerb::Pull(args) => submit::pull(session, args).await,
-        DockerVerb::Push(args) => submit::push(session, args).await,
-        DockerVerb::Tag(args) => submit::tag(session, args).await,
-        DockerVerb::Build(args) => build::build(session, *args).await,
-        DockerVerb::Run(args) => containers::run(session, *args).await,
-        DockerVerb::Stop(args) => containers::stop(session, args).await,
-        DockerVerb::Start(args) => containers::start(session, args).await,
-        DockerVerb::Restart(args) => restart::restart(session, args).await,
-        DockerVerb::Rm(args) => containers::remove(session, args).await,
-        DockerVerb::Exec(args) => streams::exec(session, args).await,
-        DockerVerb::Cp(args) => copy::copy(session, args).await,
-        DockerVerb::Ps(args) => engines::ps(session, args).await,
-        DockerVerb::Stats(args) => stats::stats(session, args).await,
-        DockerVerb::Images(args) => engines::images(session, args).await,
+        DockerVerb::Pull(args) => submit::pull(cli, args).await,
+        DockerVerb::Push(args) => submit::push(cli, args).await,
+        DockerVerb::Tag(args) => submit::tag(cli, args).await,
+        DockerVerb::Build(args) => build::build(cli, *args).await,
+        DockerVerb::Run(args) => containers::run(cli, *args).await,
+        DockerVerb::Stop(args) => containers::stop(cli, args).await,
+        DockerVerb::Start(args) => containers::start(cli, args).await,
+        DockerVerb::Restart(args) => restart::restart(cli, args).await,
+        DockerVerb::Rm(args) => containers::remove(cli, args).await,
+        DockerVerb::Exec(args) => streams::exec(cli, args).await,
+        DockerVerb::Cp(args) => copy::copy(cli, args).await,
+        DockerVerb::Ps(args) => engines::ps(cli, args).await,
+        DockerVerb::Stats(args) => stats::stats(cli, args).await,
+        DockerVerb::Images(args) => engines::images(cli, args).await,
     }
 }
 
 /// Without `op`, some also take Compose's names.
-pub(super) async fn run_short(session: &mut CliContext<'_>, verb: DockerVerb) -> Result<(), CliError> {
+pub(super) async fn run_short(cli: &mut CliContext<'_>, verb: DockerVerb) -> Result<(), CliError> {
     match verb {
-        DockerVerb::Restart(args) => deploy::restart(session, args).await,
-        DockerVerb::Stop(args) => deploy::stop(session, args).await,
-        DockerVerb::Start(args) => deploy::start(session, args).await,
-        DockerVerb::Exec(args) => deploy::exec(session, args).await,
-        DockerVerb::Ps(args) => deploy::ps(session, args).await,
-        DockerVerb::Cp(args) => Box::pin(deploy::copy(session, args)).await,
-        DockerVerb::Stats(args) => Box::pin(deploy::stats(session, args)).await,
-        DockerVerb::Rm(args) => Box::pin(deploy::remove_containers(session, args)).await,
-        verb => run(session, verb).await,
+        DockerVerb::Restart(args) => deploy::restart(cli, args).await,
+        DockerVerb::Stop(args) => deploy::stop(cli, args).await,
+        DockerVerb::Start(args) => deploy::start(cli, args).await,
+        DockerVerb::Exec(args) => deploy::exec(cli, args).await,
+        DockerVerb::Ps(args) => deploy::ps(cli, args).await,
+        DockerVerb::Cp(args) => Box::pin(deploy::copy(cli, args)).await,
+        DockerVerb::Stats(args) => Box::pin(deploy::stats(cli, args)).await,
+        DockerVerb::Rm(args) => Box::pin(deploy::remove_containers(cli, args)).await,
+        verb => run(cli, verb).await,
     }
 }

@@ -20,18 +20,19 @@ struct Report<'a> {
     worst_case: Option<Forecast>,
 }
 
-pub(super) async fn doctor(session: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
+pub(super) async fn doctor(cli: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
     let (client, each) = (
-        session.client.clone().with_reply_timeout(REPLY_TIMEOUT),
+        cli.client.clone().with_reply_timeout(REPLY_TIMEOUT),
         WhatIfQuery { brief: true, ..WhatIfQuery::default() },
     );
     let (checkup, forecasts) = futures_util::future::join(client.checkup(), client.what_if(&each)).await;
     let (checkup, worst_case) = (checkup?, forecasts.ok().and_then(|it| it.forecasts.into_iter().next()));
     let counting = || checkup.findings.iter().filter(|finding| !finding.muted);
     match args.quiet {
-        true => session.print(&counting().map(|it| output::one_line(&it.code) + "\n").collect::<String>())?,
-        false => session
-            .show(args.format, &Report { checkup: &checkup, worst_case }, |report, _| render(report))?,
+        true => cli.print(&counting().map(|it| output::one_line(&it.code) + "\n").collect::<String>())?,
+        false => {
+            cli.show(args.format, &Report { checkup: &checkup, worst_case }, |report, _| render(report))?
+        }
     }
     match counting().any(|finding| finding.severity >= Severity::Error) {
         true => Err(CliError::quiet(Exit::Failed)),

@@ -47,25 +47,23 @@ pub(super) struct DrainArgs {
     message: Option<String>,
 }
 
-pub(super) async fn drain(session: &mut CliContext<'_>, args: DrainArgs) -> Result<(), CliError> {
+pub(super) async fn drain(cli: &mut CliContext<'_>, args: DrainArgs) -> Result<(), CliError> {
     let update = NodeUpdate {
         availability: Some(NodeAvailability::Draining),
         message: args.message,
         ..NodeUpdate::default()
     };
-    let node = session.client.update_node(&args.node, &update).await?;
+    let node = cli.client.update_node(&args.node, &update).await?;
     if args.detach {
-        return session.print(&format!("{} ({}) is being drained\n", node.id, node.name));
+        return cli.print(&format!("{} ({}) is being drained\n", node.id, node.name));
     }
-    session
-        .terminal
-        .report(&format!("{} is being drained; Ctrl-C stops waiting, not the drain\n", node.name));
-    follow(session, &node.id, &node.name, args.deadline).await
+    cli.terminal.report(&format!("{} is being drained; Ctrl-C stops waiting, not the drain\n", node.name));
+    follow(cli, &node.id, &node.name, args.deadline).await
 }
 
 /// Waits until the node has no open work, or the deadline has passed.
 pub(super) async fn follow(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     id: &str,
     name: &str,
     deadline: Option<Duration>,
@@ -76,16 +74,16 @@ pub(super) async fn follow(
     let mut explained_at = since;
     let mut explained = BTreeSet::new();
     loop {
-        let client = session.client.clone().with_reply_timeout(POLL_TIMEOUT);
+        let client = cli.client.clone().with_reply_timeout(POLL_TIMEOUT);
         let polled = tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(interrupted(session, name)),
+            () = &mut cli.interrupt => return Err(interrupted(cli, name)),
             polled = client.node_work(id) => polled,
         };
         let last = match polled {
             Ok(work) => {
                 if work.state == NodeState::Left {
-                    return session.print(&format!("{name} is no longer in the fleet\n"));
+                    return cli.print(&format!("{name} is no longer in the fleet\n"));
                 }
                 if work.availability != NodeAvailability::Draining {
                     let message = format!("{name} is no longer being drained: its availability was changed");
@@ -94,11 +92,11 @@ pub(super) async fn follow(
                 }
                 empty = if work.open == 0 { empty + 1 } else { 0 };
                 if empty >= EMPTY_POLLS && !has_groups_to_hand_over(&client, name).await {
-                    return drained(session, name, &work);
+                    return drained(cli, name, &work);
                 }
                 if work.open > 0 && reported != Some(work.open) {
                     reported = Some(work.open);
-                    session.terminal.report(&format!("{}\n", left(&work)));
+                    cli.terminal.report(&format!("{}\n", left(&work)));
                 }
                 lost = None;
                 Some(work)
@@ -107,7 +105,7 @@ pub(super) async fn follow(
                 empty = 0;
                 match &lost {
                     None => {
-                        session.terminal.report(&format!("note: {error}; trying again\n"));
+                        cli.terminal.report(&format!("note: {error}; trying again\n"));
                         lost = Some(Instant::now());
                     }
                     Some(lost) if lost.elapsed() > RECONNECT_TIMEOUT => {
@@ -128,28 +126,28 @@ pub(super) async fn follow(
         {
             let waits = tokio::select! {
                 biased;
-                () = &mut session.interrupt => return Err(interrupted(session, name)),
+                () = &mut cli.interrupt => return Err(interrupted(cli, name)),
                 waits = service_waits(&client, work) => waits,
             };
             if explained.is_empty() && !waits.is_empty() {
                 let way_out = format!("longshore node undrain {name}");
-                session.terminal.report(&format!("note: `{way_out}` ends the drain\n"));
+                cli.terminal.report(&format!("note: `{way_out}` ends the drain\n"));
             }
             for wait in waits.difference(&explained) {
-                session.terminal.report(&format!("{wait}\n"));
+                cli.terminal.report(&format!("{wait}\n"));
             }
             explained = waits;
             explained_at = Instant::now();
         }
         if is_late {
             return match &last {
-                Some(work) if work.open == 0 => drained(session, name, work),
+                Some(work) if work.open == 0 => drained(cli, name, work),
                 last => Err(too_late(name, deadline.unwrap_or_default(), last.as_ref())),
             };
         }
         tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(interrupted(session, name)),
+            () = &mut cli.interrupt => return Err(interrupted(cli, name)),
             () = Runtime::sleep(POLL_INTERVAL) => {}
         }
     }
@@ -187,18 +185,18 @@ async fn service_waits(client: &Client, work: &NodeWorkView) -> BTreeSet<String>
 
 /// Reports the end of the drain. If copies of runs remain, the exit code is 5, so that no script
 /// takes the node for empty.
-fn drained(session: &mut CliContext<'_>, name: &str, work: &NodeWorkView) -> Result<(), CliError> {
+fn drained(cli: &mut CliContext<'_>, name: &str, work: &NodeWorkView) -> Result<(), CliError> {
     if work.staying.is_empty() {
-        return session.print(&format!("{name} is drained: nothing is open on it\n"));
+        return cli.print(&format!("{name} is drained: nothing is open on it\n"));
     }
     let staying = staying_in_words(&work.staying);
-    session.print(&format!("{name} is drained, but for what stays with its volume: {staying}\n"))?;
+    cli.print(&format!("{name} is drained, but for what stays with its volume: {staying}\n"))?;
     Err(CliError::quiet(Exit::Partial))
 }
 
-fn interrupted(session: &mut CliContext<'_>, name: &str) -> CliError {
+fn interrupted(cli: &mut CliContext<'_>, name: &str) -> CliError {
     let text = format!("The drain goes on. Follow it with: longshore node drain {name}\n");
-    session.terminal.report(&text);
+    cli.terminal.report(&text);
     CliError::quiet(Exit::Interrupted)
 }
 

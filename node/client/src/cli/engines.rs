@@ -38,33 +38,33 @@ pub(super) struct PsArgs {
     pub(super) engines: EngineListArgs,
 }
 
-pub(super) async fn ps(session: &mut CliContext<'_>, args: PsArgs) -> Result<(), CliError> {
+pub(super) async fn ps(cli: &mut CliContext<'_>, args: PsArgs) -> Result<(), CliError> {
     let EngineListArgs { on, list } = args.engines;
-    let mut listed = session.client.list_containers(on.as_deref()).await?;
+    let mut listed = cli.client.list_containers(on.as_deref()).await?;
     let is_up = |c: &ContainerView| {
         use ContainerStateView::{Paused, Restarting, Running};
         matches!(c.state, Running | Paused | Restarting)
     };
     listed.containers.retain(|container| args.all || is_up(container));
-    warn(session, &listed.stale, &listed.missing);
+    warn(cli, &listed.stale, &listed.missing);
     if list.quiet {
         let ids: String = listed.containers.iter().map(|c| format!("{}\n", short(&c.id))).collect();
-        return session.print(&ids);
+        return cli.print(&ids);
     }
     if list.format == Format::Table {
-        add_proxied_ports(session, &mut listed.containers).await;
+        add_proxied_ports(cli, &mut listed.containers).await;
     }
     let now_ms = Runtime::unix_time_ms();
-    session.show(list.format, &listed, |listed, colour| render_containers(&listed.containers, now_ms, colour))
+    cli.show(list.format, &listed, |listed, colour| render_containers(&listed.containers, now_ms, colour))
 }
 
 /// The proxy serves the ports of projects, so engines do not know them.
-async fn add_proxied_ports(session: &CliContext<'_>, containers: &mut [ContainerView]) {
+async fn add_proxied_ports(cli: &CliContext<'_>, containers: &mut [ContainerView]) {
     let may_have_some = |it: &ContainerView| it.run.is_some() && it.ports.is_empty();
     if !containers.iter().any(may_have_some) {
         return;
     }
-    let Some(Ok(projects)) = within(PROJECTS_WAIT, session.client.list_projects()).await else { return };
+    let Some(Ok(projects)) = within(PROJECTS_WAIT, cli.client.list_projects()).await else { return };
     let ports: BTreeMap<_, _> = (projects.iter().flat_map(|it| &it.services))
         .flat_map(|service| service.containers.iter().map(|it| (it.name.as_str(), &service.ports)))
         .collect();
@@ -73,45 +73,45 @@ async fn add_proxied_ports(session: &CliContext<'_>, containers: &mut [Container
     }
 }
 
-pub(super) async fn images(session: &mut CliContext<'_>, args: EngineListArgs) -> Result<(), CliError> {
-    let listed = session.client.list_images(args.on.as_deref()).await?;
-    warn(session, &listed.stale, &listed.missing);
+pub(super) async fn images(cli: &mut CliContext<'_>, args: EngineListArgs) -> Result<(), CliError> {
+    let listed = cli.client.list_images(args.on.as_deref()).await?;
+    warn(cli, &listed.stale, &listed.missing);
     if args.list.quiet {
         let ids: std::collections::BTreeSet<&str> =
             listed.images.iter().map(|image| short(&image.id)).collect();
         let ids: String = ids.into_iter().map(|id| format!("{id}\n")).collect();
-        return session.print(&ids);
+        return cli.print(&ids);
     }
-    session.show(args.list.format, &listed, |listed, colour| render_images(&listed.images, colour))
+    cli.show(args.list.format, &listed, |listed, colour| render_images(&listed.images, colour))
 }
 
-pub(super) async fn volumes(session: &mut CliContext<'_>, args: EngineListArgs) -> Result<(), CliError> {
-    let listed = session.client.list_volumes(args.on.as_deref()).await?;
-    warn(session, &listed.stale, &listed.missing);
+pub(super) async fn volumes(cli: &mut CliContext<'_>, args: EngineListArgs) -> Result<(), CliError> {
+    let listed = cli.client.list_volumes(args.on.as_deref()).await?;
+    warn(cli, &listed.stale, &listed.missing);
     if args.list.quiet {
         let names: String = listed.volumes.iter().map(|volume| format!("{}\n", volume.name)).collect();
-        return session.print(&names);
+        return cli.print(&names);
     }
-    session.show(args.list.format, &listed, |listed, colour| render_volumes(&listed.volumes, colour))
+    cli.show(args.list.format, &listed, |listed, colour| render_volumes(&listed.volumes, colour))
 }
 
-pub(super) async fn runs(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
-    let runs = session.client.list_runs().await?;
+pub(super) async fn runs(cli: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
+    let runs = cli.client.list_runs().await?;
     if list.quiet {
         let ids: String = runs.iter().map(|run| format!("{}\n", run.id)).collect();
-        return session.print(&ids);
+        return cli.print(&ids);
     }
-    session.show(list.format, &runs, |runs, colour| render_runs(runs, colour))
+    cli.show(list.format, &runs, |runs, colour| render_runs(runs, colour))
 }
 
-fn warn(session: &mut CliContext<'_>, stale: &[StaleNode], missing: &[MissingNode]) {
+fn warn(cli: &mut CliContext<'_>, stale: &[StaleNode], missing: &[MissingNode]) {
     let now_ms = Runtime::unix_time_ms();
     for StaleNode { node, as_of_ms, why } in stale {
         let ago = output::ago(now_ms.saturating_sub(*as_of_ms));
-        session.terminal.report(&format!("note: {node} is shown as last seen {ago}: {why}\n"));
+        cli.terminal.report(&format!("note: {node} is shown as last seen {ago}: {why}\n"));
     }
     for MissingNode { node, why } in missing {
-        session.terminal.report(&format!("note: {node} is not in this list: {why}\n"));
+        cli.terminal.report(&format!("note: {node} is not in this list: {why}\n"));
     }
 }
 

@@ -53,24 +53,24 @@ impl Printed {
     }
 }
 
-pub(super) async fn events(session: &mut CliContext<'_>, args: EventsArgs) -> Result<(), CliError> {
+pub(super) async fn events(cli: &mut CliContext<'_>, args: EventsArgs) -> Result<(), CliError> {
     let EventsArgs { follow, since, format } = args;
     let mut query = FleetEventQuery { since_ms: since_ms(Some(since)), limit: None };
     let (mut printed, mut reconnection, mut missing) = (Printed::default(), Reconnection::default(), None);
     loop {
-        match session.client.fleet_events(&query).await {
+        match cli.client.fleet_events(&query).await {
             Ok(list) => {
-                reconnection.restored(session);
+                reconnection.restored(cli);
                 for event in list.events.iter().filter(|event| printed.is_new(event)) {
-                    session.print(&line(event, format))?;
+                    cli.print(&line(event, format))?;
                 }
                 if missing.as_ref() != Some(&list.missing) {
-                    report_missing(session, &list.missing);
+                    report_missing(cli, &list.missing);
                     missing = Some(list.missing);
                 }
             }
             Err(error) if follow => {
-                reconnection.wait(session, Some(error)).await?;
+                reconnection.wait(cli, Some(error)).await?;
                 continue;
             }
             Err(error) => return Err(error.into()),
@@ -81,16 +81,16 @@ pub(super) async fn events(session: &mut CliContext<'_>, args: EventsArgs) -> Re
         query.since_ms = printed.resume().or(query.since_ms);
         tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+            () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
             () = Runtime::sleep(INTERVAL) => {}
         }
     }
 }
 
-fn report_missing(session: &mut CliContext<'_>, missing: &[String]) {
+fn report_missing(cli: &mut CliContext<'_>, missing: &[String]) {
     if !missing.is_empty() {
         let names = output::one_line(&missing.join(", "));
-        session.terminal.report(&format!("note: without what only {names} noticed, which does not answer\n"));
+        cli.terminal.report(&format!("note: without what only {names} noticed, which does not answer\n"));
     }
 }
 

@@ -39,13 +39,13 @@ impl Pauses {
 
 /// The current state of an operation. Waits up to [`RECONNECT_TIMEOUT`] for a node that does not
 /// answer.
-pub(super) async fn find(session: &mut CliContext<'_>, id: &str) -> Result<OperationView, CliError> {
+pub(super) async fn find(cli: &mut CliContext<'_>, id: &str) -> Result<OperationView, CliError> {
     let (since, mut pauses) = (Instant::now(), PAUSES);
     loop {
         let found = tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
-            found = session.client.inspect_operation(id) => found,
+            () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+            found = cli.client.inspect_operation(id) => found,
         };
         match found {
             Ok(operation) => return Ok(operation),
@@ -58,7 +58,7 @@ pub(super) async fn find(session: &mut CliContext<'_>, id: &str) -> Result<Opera
 /// Shows the progress of `operation` until it ends, then its result. Returns an error if the
 /// operation has not succeeded.
 pub(super) async fn follow_to_end(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     operation: OperationView,
     views: OperationFollower,
     format: Format,
@@ -66,42 +66,40 @@ pub(super) async fn follow_to_end(
 ) -> Result<(), CliError> {
     let mut progress = if quiet {
         Progress::Silent
-    } else if session.terminal.stderr_is_terminal && session.terminal.stdout_is_terminal {
-        Progress::Bars(Bars::new(session.terminal.stderr_colour))
+    } else if cli.terminal.stderr_is_terminal && cli.terminal.stdout_is_terminal {
+        Progress::Bars(Bars::new(cli.terminal.stderr_colour))
     } else {
         Progress::Lines { lines: Lines::default(), to_stderr: is_json(format) }
     };
-    let followed = follow(session, operation, views, &mut progress).await;
-    progress.finish(session.terminal);
+    let followed = follow(cli, operation, views, &mut progress).await;
+    progress.finish(cli.terminal);
     let operation = followed?;
     match (format, quiet) {
-        (_, true) => session.print(&format!("{}\n", operation.id))?,
-        (Format::Json, _) => session.print(&output::json(&operation))?,
+        (_, true) => cli.print(&format!("{}\n", operation.id))?,
+        (Format::Json, _) => cli.print(&output::json(&operation))?,
         (Format::Table, _) => {}
     }
     match failure(&operation, progress.has_shown_failures()) {
         Some(error) => Err(error),
         None if is_json(format) || quiet => Ok(()),
-        None => session.print(&format!("{}\n", progress::summary(&operation))),
+        None => cli.print(&format!("{}\n", progress::summary(&operation))),
     }
 }
 
 /// Like [`follow_to_end`], but prints nothing to standard output.
 pub(super) async fn until_done(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     operation: OperationView,
     quiet: bool,
 ) -> Result<OperationView, CliError> {
     let mut progress = match quiet {
         true => Progress::Silent,
-        false if session.terminal.stderr_is_terminal => {
-            Progress::Bars(Bars::new(session.terminal.stderr_colour))
-        }
+        false if cli.terminal.stderr_is_terminal => Progress::Bars(Bars::new(cli.terminal.stderr_colour)),
         false => Progress::Lines { lines: Lines::default(), to_stderr: true },
     };
-    let views = OperationFollower::of(session.client.clone(), operation.id.clone(), None);
-    let followed = follow(session, operation, views, &mut progress).await;
-    progress.finish(session.terminal);
+    let views = OperationFollower::of(cli.client.clone(), operation.id.clone(), None);
+    let followed = follow(cli, operation, views, &mut progress).await;
+    progress.finish(cli.terminal);
     let operation = followed?;
     failure(&operation, progress.has_shown_failures()).map_or(Ok(operation), Err)
 }
@@ -126,36 +124,36 @@ fn failure(operation: &OperationView, are_shown: bool) -> Option<CliError> {
 
 /// Watches the operation until it ends, even if the node restarts.
 async fn follow(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut operation: OperationView,
     mut views: OperationFollower,
     progress: &mut Progress,
 ) -> Result<OperationView, CliError> {
     let started = Instant::now();
     let now_ms = || started.elapsed().as_millis() as u64;
-    progress.update(&operation, now_ms(), session.terminal);
-    let mut sources = Box::pin(sources::news(session.client.clone(), operation.clone()));
+    progress.update(&operation, now_ms(), cli.terminal);
+    let mut sources = Box::pin(sources::news(cli.client.clone(), operation.clone()));
     while !operation.state.is_terminal() {
         let next = tokio::select! {
             biased;
-            () = &mut session.interrupt => {
-                progress.finish(session.terminal);
+            () = &mut cli.interrupt => {
+                progress.finish(cli.terminal);
                 let text = format!("The operation goes on. Follow it with: longshore op watch {}\n", operation.id);
-                session.terminal.report(&text);
+                cli.terminal.report(&text);
                 return Err(CliError::quiet(Exit::Interrupted));
             }
             next = views.next() => next?,
             Some(line) = sources.next(), if !matches!(progress, Progress::Silent) => {
-                progress.note(&line, session.terminal);
+                progress.note(&line, cli.terminal);
                 continue;
             }
         };
         match next {
             Next::View(view) => {
                 operation = *view;
-                progress.update(&operation, now_ms(), session.terminal);
+                progress.update(&operation, now_ms(), cli.terminal);
             }
-            Next::Lost(why) => progress.note(&format!("note: {why}; trying again"), session.terminal),
+            Next::Lost(why) => progress.note(&format!("note: {why}; trying again"), cli.terminal),
         }
     }
     Ok(operation)

@@ -58,31 +58,31 @@ pub(super) struct GroupListArgs {
     list: ListArgs,
 }
 
-pub(super) async fn group(session: &mut CliContext<'_>, command: GroupCommand) -> Result<(), CliError> {
+pub(super) async fn group(cli: &mut CliContext<'_>, command: GroupCommand) -> Result<(), CliError> {
     let with_list_hint = |error: CliError| error.or_hint("`longshore group ls` lists the groups");
     match command {
         GroupCommand::Ls(args) => {
-            let list = session.client.list_groups(GroupQuery { keys: args.keys }).await?;
+            let list = cli.client.list_groups(GroupQuery { keys: args.keys }).await?;
             if list.stale {
-                session.terminal.report(ring::STALE);
+                cli.terminal.report(ring::STALE);
             }
             if args.list.quiet {
                 let ids: String =
                     list.groups.iter().map(|group| format!("{}\n", group.placement.group)).collect();
-                return session.print(&ids);
+                return cli.print(&ids);
             }
-            session.show(args.list.format, &list, |list, colour| render_list(list, args.keys, colour))
+            cli.show(args.list.format, &list, |list, colour| render_list(list, args.keys, colour))
         }
         GroupCommand::Inspect { group, format } => {
             let view =
-                session.client.inspect_group(&group).await.map_err(|error| with_list_hint(error.into()))?;
-            session.show(format.format, &view, |view, _| render(view))
+                cli.client.inspect_group(&group).await.map_err(|error| with_list_hint(error.into()))?;
+            cli.show(format.format, &view, |view, _| render(view))
         }
         GroupCommand::Transfer { group, to, format } => {
             let request = TransferRequest { to };
-            let moved = session.client.transfer_group(&group, &request).await;
+            let moved = cli.client.transfer_group(&group, &request).await;
             let moved = moved.map_err(|error| with_list_hint(error.into()))?;
-            session.show(format.format, &moved, |moved, _| match &moved.from {
+            cli.show(format.format, &moved, |moved, _| match &moved.from {
                 Some(from) if *from == moved.to => {
                     format!("{} is led by {to} already\n", moved.group, to = moved.to)
                 }

@@ -66,28 +66,27 @@ struct UnmuteArgs {
     output: FormatArgs,
 }
 
-pub(super) async fn health(session: &mut CliContext<'_>, args: HealthArgs) -> Result<(), CliError> {
+pub(super) async fn health(cli: &mut CliContext<'_>, args: HealthArgs) -> Result<(), CliError> {
     let (mut health, output) = match args.command {
-        None => (session.client.fleet_health().await?, args.output),
+        None => (cli.client.fleet_health().await?, args.output),
         Some(MuteCommand::Mute(MuteArgs { code, nodes, duration, output })) => {
             let for_ms = duration.as_millis().try_into().unwrap_or(u64::MAX);
             let request = MuteRequest { code, nodes, for_ms };
-            let health = session.client.mute_problem(&request).await?;
-            return session.show(output.format, &health, render);
+            let health = cli.client.mute_problem(&request).await?;
+            return cli.show(output.format, &health, render);
         }
         Some(MuteCommand::Unmute(UnmuteArgs { code, nodes, output })) => {
-            let health = session.client.unmute_problem(&code, &nodes).await?;
-            return session.show(output.format, &health, render);
+            let health = cli.client.unmute_problem(&code, &nodes).await?;
+            return cli.show(output.format, &health, render);
         }
     };
-    let incident =
-        if health.problems.is_empty() { None } else { incident::find(session, output.format).await };
+    let incident = if health.problems.is_empty() { None } else { incident::find(cli, output.format).await };
     let mut block = String::new();
     if let Some(incident) = incident {
         block = incident::render(&incident);
         health.problems = incident.other_problems;
     }
-    session.show(output.format, &health, |health, colour| render_with(health, &block, colour))?;
+    cli.show(output.format, &health, |health, colour| render_with(health, &block, colour))?;
     match health.state {
         HealthState::Unhealthy => Err(CliError::quiet(Exit::Failed)),
         _ => Ok(()),

@@ -6,10 +6,10 @@ use super::output::one_line;
 use longshore_api::types::Incident;
 
 /// JSON keeps all problems apart. So does the text if the node is too old to know incidents.
-pub(super) async fn find(session: &CliContext<'_>, format: Format) -> Option<Incident> {
+pub(super) async fn find(cli: &CliContext<'_>, format: Format) -> Option<Incident> {
     match format {
         Format::Json => None,
-        Format::Table => session.client.incident().await.ok()?.incident,
+        Format::Table => cli.client.incident().await.ok()?.incident,
     }
 }
 

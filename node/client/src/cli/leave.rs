@@ -26,37 +26,37 @@ pub(super) struct LeaveArgs {
     yes: bool,
 }
 
-pub(super) async fn leave(session: &mut CliContext<'_>, args: LeaveArgs) -> Result<(), CliError> {
-    let warnings = unreturned_data(session).await;
-    session.terminal.report(&warnings);
+pub(super) async fn leave(cli: &mut CliContext<'_>, args: LeaveArgs) -> Result<(), CliError> {
+    let warnings = unreturned_data(cli).await;
+    cli.terminal.report(&warnings);
     let question = format!(
         "Remove the node at {} from its fleet for good and stop it? Its data folder stays, but no node can start on it again.",
-        session.client.place()
+        cli.client.place()
     );
-    session.terminal.confirm(&question, args.yes)?;
+    cli.terminal.confirm(&question, args.yes)?;
     let deadline_ms = Some(u64::try_from(args.deadline.as_millis()).unwrap_or(u64::MAX));
     let left = tokio::select! {
         biased;
-        () = &mut session.interrupt => {
-            session.terminal.report(
+        () = &mut cli.interrupt => {
+            cli.terminal.report(
                 "The node stays drained, and may still leave: see `longshore node ls`. \
                  To return it to service: \
                  longshore node update self --availability active\n",
             );
             return Err(CliError::quiet(Exit::Interrupted));
         }
-        left = session.client.leave(LeaveQuery { deadline_ms, force: args.force }) => left?,
+        left = cli.client.leave(LeaveQuery { deadline_ms, force: args.force }) => left?,
     };
-    session.terminal.report(&unfinished(&left));
-    session.terminal.report(&given_up(&left));
+    cli.terminal.report(&unfinished(&left));
+    cli.terminal.report(&given_up(&left));
     let leader = left.new_leader.map_or(String::new(), |leader| format!("; {leader} leads now"));
-    session.print(&format!("{} has left the fleet{leader}\n", left.node))
+    cli.print(&format!("{} has left the fleet{leader}\n", left.node))
 }
 
 /// Warns of removed projects whose data on this node Compose would not find. Only a member of the
 /// fleet can hand that back. The check must not keep a node from leaving, so errors count as none.
-async fn unreturned_data(session: &CliContext<'_>) -> String {
-    let client = &session.client;
+async fn unreturned_data(cli: &CliContext<'_>) -> String {
+    let client = &cli.client;
     let mut warnings = String::new();
     for project in client.list_projects().await.unwrap_or_default().iter().filter(|it| it.services.is_empty())
     {

@@ -127,25 +127,25 @@ pub fn main_with(server: &dyn ServerCommands) -> ExitCode {
     }
 
     let exit = match in_folder::parse(&args, &mut terminal) {
-        Ok(cli) => run(cli, &mut terminal, server),
+        Ok(line) => run(line, &mut terminal, server),
         Err(rejection) => conclude(Err(rejection.into_error()), &mut terminal),
     };
     ExitCode::from(exit.code())
 }
 
 /// Runs one command and reports its error, if it fails, on the terminal's standard error.
-pub fn run(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> Exit {
-    let ended = dispatch(cli, terminal, server);
+pub fn run(line: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> Exit {
+    let ended = dispatch(line, terminal, server);
     conclude(ended, terminal)
 }
 
 /// Like [`run`], with this client and on the caller's runtime. Ctrl-C is the caller's to handle.
 /// Commands that do not talk to exactly one node are refused.
-pub async fn run_with(client: Client, cli: Cli, terminal: &mut Terminal) -> Exit {
-    terminal.set_colour(cli.global.color);
+pub async fn run_with(client: Client, line: Cli, terminal: &mut Terminal) -> Exit {
+    terminal.set_colour(line.global.color);
     let interrupt = Box::pin(std::future::pending());
-    let mut session = CliContext { client, others: Vec::new(), terminal, interrupt };
-    let ended = Box::pin(with_node(&mut session, cli.command.long_form())).await;
+    let mut cli = CliContext { client, others: Vec::new(), terminal, interrupt };
+    let ended = Box::pin(with_node(&mut cli, line.command.long_form())).await;
     conclude(ended, terminal)
 }
 
@@ -156,8 +156,8 @@ fn conclude(ended: Result<(), CliError>, terminal: &mut Terminal) -> Exit {
     error.exit
 }
 
-fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> Result<(), CliError> {
-    let Cli { mut global, command } = cli;
+fn dispatch(line: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> Result<(), CliError> {
+    let Cli { mut global, command } = line;
     // A context may lead to any of its nodes.
     global.is_for_this_host = matches!(command, Command::Leave(_));
     terminal.set_colour(global.color);
@@ -187,73 +187,75 @@ fn dispatch(cli: Cli, terminal: &mut Terminal, server: &dyn ServerCommands) -> R
         Command::Validate(args) => validate::validate(&global, args, terminal),
         Command::Cache(command) => {
             let several_hosts = matches!(command, cache::CacheCommand::Bench(_));
-            CliContext::with_hosts(&global, terminal, several_hosts, async |s| cache::cache(s, command).await)
+            CliContext::with_hosts(&global, terminal, several_hosts, async |cli| {
+                cache::cache(cli, command).await
+            })
         }
         Command::Completions(args) => completions::completions(&args, terminal),
         Command::Man(args) => man::man(args, terminal),
         Command::Access(command) => {
-            CliContext::with(&global, terminal, async |s| access::access(s, command, server).await)
+            CliContext::with(&global, terminal, async |cli| access::access(cli, command, server).await)
         }
         Command::Point(command) if command.has_url() => {
             let reader = server.target_reader()?;
-            CliContext::with(&global, terminal, async |s| {
-                Box::pin(points::point_at_url(s, command, reader)).await
+            CliContext::with(&global, terminal, async |cli| {
+                Box::pin(points::point_at_url(cli, command, reader)).await
             })
         }
         Command::Metrics(args) => match metrics::print_files(args, terminal)? {
-            Some(args) => CliContext::with(&global, terminal, async |s| metrics::metrics(s, args).await),
+            Some(args) => CliContext::with(&global, terminal, async |cli| metrics::metrics(cli, args).await),
             None => Ok(()),
         },
         Command::Gateway(command) => gateway::gateway(&global, command, terminal),
         Command::Scale(command) => scale::scale(&global, command, terminal),
         Command::Proxy => server::proxy(&global, terminal, server),
         Command::Guard(args) => guard::guard(&global, &args, terminal, server),
-        command => CliContext::with(&global, terminal, async |s| Box::pin(with_node(s, command)).await),
+        command => CliContext::with(&global, terminal, async |cli| Box::pin(with_node(cli, command)).await),
     }
 }
 
 /// Runs the commands that need nothing but a node.
-async fn with_node(session: &mut CliContext<'_>, command: Command) -> Result<(), CliError> {
+async fn with_node(cli: &mut CliContext<'_>, command: Command) -> Result<(), CliError> {
     match command {
-        Command::Status(args) => status::status(session, args).await,
-        Command::Health(args) => health::health(session, args).await,
-        Command::WhatIf(args) => Box::pin(what_if::what_if(session, *args)).await,
-        Command::Doctor(args) => doctor::doctor(session, args).await,
-        Command::Events(args) => events::events(session, args).await,
-        Command::Ui(args) => ui::ui(session, args).await,
-        Command::Node(command) => node::node(session, command).await,
-        Command::Token(command) => token::token(session, command).await,
-        Command::Op(command) => op::op(session, command).await,
-        Command::Recover(command) => recover::recover(session, command).await,
-        Command::Ring(command) => ring::ring(session, command).await,
-        Command::Group(command) => group::group(session, command).await,
-        Command::Top(args) => top::top(session, args).await,
-        Command::Api(args) => api::api(session, args).await,
-        Command::Login(args) => registry::login(session, args).await,
-        Command::Logout(args) => registry::logout(session, args).await,
-        Command::Audit(command) => audit::audit(session, command).await,
-        Command::Policy(command) => policy::policy(session, command).await,
-        Command::Debug(command) => debug::debug(session, command).await,
-        Command::Point(command) => points::point(session, command).await,
-        Command::Session(command) => points::sessions(session, command).await,
-        Command::Volume(command) => points::volumes(session, command).await,
-        Command::Project(command) => points::project(session, "project", command).await,
-        Command::Docker(verb) => docker_verbs::run_short(session, verb).await,
-        Command::Verb(verb) => verb.run(session).await,
-        Command::Image(command) => images::image(session, command).await,
-        Command::Ingress(command) => ingress::ingress(session, command).await,
-        Command::Notify(command) => notify::notify(session, command).await,
-        Command::Target(command) => offsite::target(session, command).await,
-        Command::Up(args) => deploy::up(session, *args).await,
-        Command::Down(args) => deploy::down(session, args).await,
-        Command::HandBack(args) => Box::pin(deploy::hand_back(session, args)).await,
-        Command::Ls(args) => deploy::ls(session, args).await,
-        Command::Logs(args) => deploy::logs(session, args).await,
-        Command::Forward(args) => Box::pin(deploy::forward(session, args)).await,
-        Command::Deploy(args) => deploy::deploy(session, *args).await,
-        Command::Rotate(args) => rotate::rotate(session, args).await,
-        Command::Secret(command) => secret::secret(session, command).await,
-        Command::Leave(args) => leave::leave(session, args).await,
+        Command::Status(args) => status::status(cli, args).await,
+        Command::Health(args) => health::health(cli, args).await,
+        Command::WhatIf(args) => Box::pin(what_if::what_if(cli, *args)).await,
+        Command::Doctor(args) => doctor::doctor(cli, args).await,
+        Command::Events(args) => events::events(cli, args).await,
+        Command::Ui(args) => ui::ui(cli, args).await,
+        Command::Node(command) => node::node(cli, command).await,
+        Command::Token(command) => token::token(cli, command).await,
+        Command::Op(command) => op::op(cli, command).await,
+        Command::Recover(command) => recover::recover(cli, command).await,
+        Command::Ring(command) => ring::ring(cli, command).await,
+        Command::Group(command) => group::group(cli, command).await,
+        Command::Top(args) => top::top(cli, args).await,
+        Command::Api(args) => api::api(cli, args).await,
+        Command::Login(args) => registry::login(cli, args).await,
+        Command::Logout(args) => registry::logout(cli, args).await,
+        Command::Audit(command) => audit::audit(cli, command).await,
+        Command::Policy(command) => policy::policy(cli, command).await,
+        Command::Debug(command) => debug::debug(cli, command).await,
+        Command::Point(command) => points::point(cli, command).await,
+        Command::Session(command) => points::sessions(cli, command).await,
+        Command::Volume(command) => points::volumes(cli, command).await,
+        Command::Project(command) => points::project(cli, "project", command).await,
+        Command::Docker(verb) => docker_verbs::run_short(cli, verb).await,
+        Command::Verb(verb) => verb.run(cli).await,
+        Command::Image(command) => images::image(cli, command).await,
+        Command::Ingress(command) => ingress::ingress(cli, command).await,
+        Command::Notify(command) => notify::notify(cli, command).await,
+        Command::Target(command) => offsite::target(cli, command).await,
+        Command::Up(args) => deploy::up(cli, *args).await,
+        Command::Down(args) => deploy::down(cli, args).await,
+        Command::HandBack(args) => Box::pin(deploy::hand_back(cli, args)).await,
+        Command::Ls(args) => deploy::ls(cli, args).await,
+        Command::Logs(args) => deploy::logs(cli, args).await,
+        Command::Forward(args) => Box::pin(deploy::forward(cli, args)).await,
+        Command::Deploy(args) => deploy::deploy(cli, *args).await,
+        Command::Rotate(args) => rotate::rotate(cli, args).await,
+        Command::Secret(command) => secret::secret(cli, command).await,
+        Command::Leave(args) => leave::leave(cli, args).await,
         _ => Err(CliError::new(Exit::Usage, "this command needs more than a client")),
     }
 }

@@ -126,10 +126,7 @@ fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(super) async fn namespace(
-    session: &mut CliContext<'_>,
-    command: NamespaceCommand,
-) -> Result<(), CliError> {
+pub(super) async fn namespace(cli: &mut CliContext<'_>, command: NamespaceCommand) -> Result<(), CliError> {
     match command {
         NamespaceCommand::Create(args) => {
             let CreateArgs { name, consistency, eviction, max_bytes, default_ttl, .. } = args;
@@ -145,13 +142,13 @@ pub(super) async fn namespace(
                 whole: args.whole,
                 compress: args.no_compress.then_some(false),
             };
-            let view = session.client.create_namespace(&name.name, &request).await?;
-            session.show(name.format.format, &view, |view, _| describe(view))
+            let view = cli.client.create_namespace(&name.name, &request).await?;
+            cli.show(name.format.format, &view, |view, _| describe(view))
         }
-        NamespaceCommand::Ls(args) => list(session, args).await,
+        NamespaceCommand::Ls(args) => list(cli, args).await,
         NamespaceCommand::Inspect(NameArgs { name, format }) => {
-            let view = session.client.inspect_namespace(&name).await.map_err(or_list)?;
-            session.show(format.format, &view, |view, _| describe(view))
+            let view = cli.client.inspect_namespace(&name).await.map_err(or_list)?;
+            cli.show(format.format, &view, |view, _| describe(view))
         }
         NamespaceCommand::Update(args) => {
             let UpdateArgs { name, eviction, max_bytes, default_ttl, .. } = args;
@@ -163,16 +160,16 @@ pub(super) async fn namespace(
                 max_staleness_ms: args.max_staleness.map(ms),
                 compress: (args.compress || args.no_compress).then_some(args.compress),
             };
-            let view = session.client.update_namespace(&name.name, &update).await.map_err(or_list)?;
-            session.show(name.format.format, &view, |view, _| describe(view))
+            let view = cli.client.update_namespace(&name.name, &update).await.map_err(or_list)?;
+            cli.show(name.format.format, &view, |view, _| describe(view))
         }
         NamespaceCommand::Rm { name: NameArgs { name, format }, delete_keys } => {
             let removed = match delete_keys {
-                true => session.client.delete_namespace(&name).await,
-                false => session.client.remove_namespace(&name).await,
+                true => cli.client.delete_namespace(&name).await,
+                false => cli.client.remove_namespace(&name).await,
             };
             let view = removed.map_err(or_list)?;
-            session.show(format.format, &view, |view, _| match view.whole {
+            cli.show(format.format, &view, |view, _| match view.whole {
                 true => format!("removed {} with {} keys\n", view.name, count(view)),
                 false => format!("{} has no settings any more; its {} keys stay\n", view.name, count(view)),
             })
@@ -184,13 +181,13 @@ fn or_list(error: longshore_api::client::ClientError) -> CliError {
     CliError::from(error).or_hint("`longshore cache ns ls` lists the namespaces with settings")
 }
 
-async fn list(session: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
-    let views = session.client.list_namespaces().await?;
+async fn list(cli: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
+    let views = cli.client.list_namespaces().await?;
     if args.quiet {
         let names: String = views.iter().map(|view| format!("{}\n", view.name)).collect();
-        return session.print(&names);
+        return cli.print(&names);
     }
-    session.show(args.format, &views, |views, colour| {
+    cli.show(args.format, &views, |views, colour| {
         let rows = views.iter().map(|view| -> Vec<Text> {
             vec![
                 view.name.as_str().into(),

@@ -189,57 +189,56 @@ impl UpdateArgs {
     }
 }
 
-pub(super) async fn node(session: &mut CliContext<'_>, command: NodeCommand) -> Result<(), CliError> {
+pub(super) async fn node(cli: &mut CliContext<'_>, command: NodeCommand) -> Result<(), CliError> {
     let with_list_hint = |error: CliError| error.or_hint("`longshore node ls` lists the nodes");
     match command {
         NodeCommand::Ls(args) => {
-            let list = session.client.list_nodes().await?;
+            let list = cli.client.list_nodes().await?;
             if list.stale {
-                session.terminal.report(
+                cli.terminal.report(
                     "note: there is no quorum; this comes from the node's own copy, and may be outdated\n",
                 );
             }
             if args.quiet {
                 let ids: String = list.nodes.iter().map(|node| format!("{}\n", node.id)).collect();
-                return session.print(&ids);
+                return cli.print(&ids);
             }
-            session.show(args.format, &list, render_list)
+            cli.show(args.format, &list, render_list)
         }
         NodeCommand::Inspect { node, format } => {
-            let view =
-                session.client.inspect_node(&node).await.map_err(|error| with_list_hint(error.into()))?;
-            session.show(format.format, &view, |view, _| render(view))
+            let view = cli.client.inspect_node(&node).await.map_err(|error| with_list_hint(error.into()))?;
+            cli.show(format.format, &view, |view, _| render(view))
         }
-        NodeCommand::Update(args) => update(session, args).await.map_err(with_list_hint),
+        NodeCommand::Update(args) => update(cli, args).await.map_err(with_list_hint),
         NodeCommand::Undrain { node } => {
             let args = args_of(&["--availability", "active", "--", &node])?;
-            update(session, args).await.map_err(with_list_hint)
+            update(cli, args).await.map_err(with_list_hint)
         }
-        NodeCommand::Drain(args) => drain::drain(session, args).await.map_err(with_list_hint),
-        NodeCommand::Fence(args) => super::points::fence(session, args).await,
+        NodeCommand::Drain(args) => drain::drain(cli, args).await.map_err(with_list_hint),
+        NodeCommand::Fence(args) => super::points::fence(cli, args).await,
         NodeCommand::Rm { node, force, yes } => {
             if force {
                 let removal =
-                    session.client.node_removal(&node).await.map_err(|error| with_list_hint(error.into()))?;
-                confirm_loss(session, &removal, yes)?;
+                    cli.client.node_removal(&node).await.map_err(|error| with_list_hint(error.into()))?;
+                confirm_loss(cli, &removal, yes)?;
             } else {
                 let question = format!("Remove node {node} from the fleet for good?");
-                session.terminal.confirm(&question, yes)?;
+                cli.terminal.confirm(&question, yes)?;
             }
-            let removed = session.client.remove_node(&node, RemoveQuery { force }).await;
+            let removed = cli.client.remove_node(&node, RemoveQuery { force }).await;
             let RemovedView { node, loss } = removed.map_err(|error| with_list_hint(error.into()))?;
             let lost: String = losses(&loss).into_iter().map(|what| format!("  {what}\n")).collect();
-            session.print(&format!("{} ({}) was removed\n{lost}", node.id, node.name))?;
-            super::rotate::offer(session, &node.name, !yes).await
+            cli.print(&format!("{} ({}) was removed\n{lost}", node.id, node.name))?;
+            super::rotate::offer(cli, &node.name, !yes).await
         }
     }
 }
 
-async fn update(session: &mut CliContext<'_>, args: UpdateArgs) -> Result<(), CliError> {
+async fn update(cli: &mut CliContext<'_>, args: UpdateArgs) -> Result<(), CliError> {
     let node = args.node.clone();
     let update = args.update();
-    let view = session.client.update_node(&node, &update).await?;
-    session.print(&format!("{} ({}): {}\n", view.id, view.name, changed(&view, &update)))
+    let view = cli.client.update_node(&node, &update).await?;
+    cli.print(&format!("{} ({}): {}\n", view.id, view.name, changed(&view, &update)))
 }
 
 /// The new values of what was updated.
@@ -266,8 +265,8 @@ fn changed(view: &NodeView, update: &NodeUpdate) -> String {
 }
 
 /// Shows what will be lost, and asks for confirmation. A script must confirm with `--yes`.
-fn confirm_loss(session: &mut CliContext<'_>, removal: &RemovalView, yes: bool) -> Result<(), CliError> {
-    if !yes && !session.terminal.stdin_is_terminal {
+fn confirm_loss(cli: &mut CliContext<'_>, removal: &RemovalView, yes: bool) -> Result<(), CliError> {
+    if !yes && !cli.terminal.stdin_is_terminal {
         let message = format!(
             "removing {} by force must be confirmed, and standard input is not a terminal",
             removal.name
@@ -281,7 +280,7 @@ fn confirm_loss(session: &mut CliContext<'_>, removal: &RemovalView, yes: bool) 
     let warnings: String =
         alive.into_iter().chain(losses(&removal.loss)).map(|what| format!("  {what}\n")).collect();
     let question = format!("{warnings}Remove node {} from the fleet for good?", removal.name);
-    session.terminal.confirm(&question, yes)
+    cli.terminal.confirm(&question, yes)
 }
 
 /// What is lost with a node, one line each.

@@ -67,13 +67,12 @@ Examples:
     },
 }
 
-fn read_url(session: &mut CliContext<'_>) -> Result<String, CliError> {
-    let bytes = match session.terminal.stdin_is_terminal {
-        true => session.terminal.ask_secret("URL: ")?.into_bytes(),
-        false => session
-            .terminal
-            .read_value(INPUT_BYTES_MAX)
-            .map_err(|error| error.hint("it should have one URL"))?,
+fn read_url(cli: &mut CliContext<'_>) -> Result<String, CliError> {
+    let bytes = match cli.terminal.stdin_is_terminal {
+        true => cli.terminal.ask_secret("URL: ")?.into_bytes(),
+        false => {
+            cli.terminal.read_value(INPUT_BYTES_MAX).map_err(|error| error.hint("it should have one URL"))?
+        }
     };
     let text = longshore_api::config::text::decode(&bytes)
         .map_err(|error| CliError::new(Exit::Usage, format!("standard input: {error}")))?;
@@ -96,27 +95,21 @@ fn service_of(url: &str) -> ReceiverService {
     }
 }
 
-async fn add(
-    session: &mut CliContext<'_>,
-    name: &str,
-    chosen: Option<ReceiverService>,
-) -> Result<(), CliError> {
-    let url = read_url(session)?;
+async fn add(cli: &mut CliContext<'_>, name: &str, chosen: Option<ReceiverService>) -> Result<(), CliError> {
+    let url = read_url(cli)?;
     let service = chosen.unwrap_or_else(|| service_of(&url));
     match service.as_format() {
-        Some(format) => drop(session.client.set_receiver(name, &NewReceiver { url, format }).await?),
-        None => {
-            drop(session.client.set_service_receiver(name, &NewServiceReceiver::new(url, service)).await?)
-        }
+        Some(format) => drop(cli.client.set_receiver(name, &NewReceiver { url, format }).await?),
+        None => drop(cli.client.set_service_receiver(name, &NewServiceReceiver::new(url, service)).await?),
     }
     Ok(())
 }
 
-async fn list(session: &CliContext<'_>) -> Result<Vec<ReceiverDetails>, ClientError> {
-    match session.client.list_receiver_details().await {
+async fn list(cli: &CliContext<'_>) -> Result<Vec<ReceiverDetails>, ClientError> {
+    match cli.client.list_receiver_details().await {
         // The node is older than release 0.28.0.
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => {
-            let all = session.client.list_receivers().await?;
+            let all = cli.client.list_receivers().await?;
             Ok(all.into_iter().map(|view| ReceiverDetails::new(view.clone(), view.format.into())).collect())
         }
         listed => listed,
@@ -134,7 +127,7 @@ fn table(all: &[ReceiverDetails], colour: bool) -> String {
     output::table(&["RECEIVER", "FORMAT", "HOST", "WAITING", "ERROR"], all.iter().map(row).collect(), colour)
 }
 
-pub(super) async fn notify(session: &mut CliContext<'_>, command: NotifyCommand) -> Result<(), CliError> {
+pub(super) async fn notify(cli: &mut CliContext<'_>, command: NotifyCommand) -> Result<(), CliError> {
     let said = match command {
         NotifyCommand::Add { name, format, heartbeat } => {
             let service = format.map(|format| match format {
@@ -146,19 +139,19 @@ pub(super) async fn notify(session: &mut CliContext<'_>, command: NotifyCommand)
                 MessageFormat::Teams => ReceiverService::Teams,
                 MessageFormat::Mail => ReceiverService::Mail,
             });
-            add(session, &name, if heartbeat { Some(ReceiverService::Heartbeat) } else { service }).await?;
+            add(cli, &name, if heartbeat { Some(ReceiverService::Heartbeat) } else { service }).await?;
             format!("{name} is added; try it with `longshore notify test {name}`\n")
         }
-        NotifyCommand::Ls(args) => match list(session).await? {
+        NotifyCommand::Ls(args) => match list(cli).await? {
             all if args.quiet => all.iter().map(|it| format!("{}\n", it.receiver.name)).collect(),
-            all => return session.show(args.format, &all, |all, colour| table(all, colour)),
+            all => return cli.show(args.format, &all, |all, colour| table(all, colour)),
         },
         NotifyCommand::Rm { name } => {
-            format!("{} is removed\n", session.client.remove_receiver(&name).await?.name)
+            format!("{} is removed\n", cli.client.remove_receiver(&name).await?.name)
         }
         NotifyCommand::Test { name } => {
-            format!("{} has accepted the request\n", session.client.test_receiver(&name).await?.host)
+            format!("{} has accepted the request\n", cli.client.test_receiver(&name).await?.host)
         }
     };
-    session.print(&said)
+    cli.print(&said)
 }

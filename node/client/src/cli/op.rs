@@ -154,20 +154,19 @@ fn parse_filter(text: &str) -> Result<Filter, String> {
     }
 }
 
-pub(super) async fn op(session: &mut CliContext<'_>, command: OpCommand) -> Result<(), CliError> {
+pub(super) async fn op(cli: &mut CliContext<'_>, command: OpCommand) -> Result<(), CliError> {
     match command {
-        OpCommand::Docker(verb) => docker_verbs::run(session, *verb).await,
-        OpCommand::Scale(args) => Box::pin(super::deploy::resize(session, args)).await,
-        OpCommand::Logs(args) => streams::logs(session, args).await,
-        OpCommand::Volumes(args) => engines::volumes(session, args).await,
-        OpCommand::Runs(list) => engines::runs(session, list).await,
-        OpCommand::Retry(args) => submit::retry(session, args).await,
+        OpCommand::Docker(verb) => docker_verbs::run(cli, *verb).await,
+        OpCommand::Scale(args) => Box::pin(super::deploy::resize(cli, args)).await,
+        OpCommand::Logs(args) => streams::logs(cli, args).await,
+        OpCommand::Volumes(args) => engines::volumes(cli, args).await,
+        OpCommand::Runs(list) => engines::runs(cli, list).await,
+        OpCommand::Retry(args) => submit::retry(cli, args).await,
         OpCommand::Cancel { id, format } => {
-            let operation = session.client.cancel_operation(&id).await.map_err(with_list_hint)?;
-            session
-                .show(format.format, &operation, |operation, _| format!("{}\n", progress::summary(operation)))
+            let operation = cli.client.cancel_operation(&id).await.map_err(with_list_hint)?;
+            cli.show(format.format, &operation, |operation, _| format!("{}\n", progress::summary(operation)))
         }
-        OpCommand::Wait { ids } => wait(session, ids).await,
+        OpCommand::Wait { ids } => wait(cli, ids).await,
         OpCommand::Ls(args) => {
             let now_ms = Runtime::unix_time_ms();
             let ago = |since: Duration| u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
@@ -187,41 +186,41 @@ pub(super) async fn op(session: &mut CliContext<'_>, command: OpCommand) -> Resu
                     return Err(CliError::new(Exit::Usage, "--filter takes at most one kind and one state"));
                 }
             }
-            let operations = session.client.list_operations(&query).await?;
+            let operations = cli.client.list_operations(&query).await?;
             if args.list.quiet {
                 let ids: String = operations.iter().map(|operation| format!("{}\n", operation.id)).collect();
-                return session.print(&ids);
+                return cli.print(&ids);
             }
             // The list is worth showing without them.
             let projects =
                 match args.list.format == Format::Table && operations.iter().any(view::is_of_a_deploy) {
-                    true => session.client.list_projects().await.unwrap_or_default(),
+                    true => cli.client.list_projects().await.unwrap_or_default(),
                     false => Vec::new(),
                 };
-            session.show(args.list.format, &operations, |list, colour| {
+            cli.show(args.list.format, &operations, |list, colour| {
                 render_list(list, &projects, now_ms, colour)
             })
         }
         OpCommand::Inspect { id, format } => {
-            let operation = session.client.inspect_operation(&id).await.map_err(|error| {
+            let operation = cli.client.inspect_operation(&id).await.map_err(|error| {
                 let is_no_id =
                     matches!(&error, ClientError::Api { error, .. } if error.code == ErrorCode::Invalid);
                 if is_no_id { CliError::from(error).hint(INSPECT_HINT) } else { with_list_hint(error) }
             })?;
-            session.show(format.format, &operation, render)?;
+            cli.show(format.format, &operation, render)?;
             if !super::output::is_json(format.format) {
-                for line in super::images::sources::current(&session.client, &operation).await {
-                    session.print(&format!("{line}\n"))?;
+                for line in super::images::sources::current(&cli.client, &operation).await {
+                    cli.print(&format!("{line}\n"))?;
                 }
             }
             Ok(())
         }
         OpCommand::Watch { id, output } => {
-            let mut watch = session.client.watch_operation(&id).await.map_err(with_list_hint)?;
+            let mut watch = cli.client.watch_operation(&id).await.map_err(with_list_hint)?;
             match watch.next().await? {
                 Some(operation) => {
-                    let views = follow::OperationFollower::of(session.client.clone(), id, Some(watch));
-                    follow::follow_to_end(session, operation, views, output.format, output.quiet).await
+                    let views = follow::OperationFollower::of(cli.client.clone(), id, Some(watch));
+                    follow::follow_to_end(cli, operation, views, output.format, output.quiet).await
                 }
                 None => Err(CliError::new(Exit::Failed, "the node has stopped")
                     .hint("try again, or name another node with --host")),
@@ -231,13 +230,13 @@ pub(super) async fn op(session: &mut CliContext<'_>, command: OpCommand) -> Resu
 }
 
 /// Waits for all operations, even if some fail. Returns the worst error.
-async fn wait(session: &mut CliContext<'_>, ids: Vec<String>) -> Result<(), CliError> {
+async fn wait(cli: &mut CliContext<'_>, ids: Vec<String>) -> Result<(), CliError> {
     let mut worst: Option<CliError> = None;
     for id in ids {
-        let ended = match follow::find(session, &id).await {
+        let ended = match follow::find(cli, &id).await {
             Ok(operation) => {
-                let views = follow::OperationFollower::of(session.client.clone(), operation.id.clone(), None);
-                follow::follow_to_end(session, operation, views, Format::Table, true).await
+                let views = follow::OperationFollower::of(cli.client.clone(), operation.id.clone(), None);
+                follow::follow_to_end(cli, operation, views, Format::Table, true).await
             }
             Err(error) => Err(error),
         };

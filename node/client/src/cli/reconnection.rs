@@ -22,9 +22,9 @@ impl Default for Reconnection {
 
 impl Reconnection {
     /// The node answers.
-    pub(crate) fn restored(&mut self, session: &mut CliContext<'_>) {
+    pub(crate) fn restored(&mut self, cli: &mut CliContext<'_>) {
         if self.lost.take().is_some() {
-            session.terminal.report("note: connected again; no event is missing\n");
+            cli.terminal.report("note: connected again; no event is missing\n");
         }
         self.pauses = PAUSES;
     }
@@ -32,7 +32,7 @@ impl Reconnection {
     /// Pauses before the next attempt. Fails at once if that would be useless.
     pub(crate) async fn wait(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         error: Option<ClientError>,
     ) -> Result<(), CliError> {
         let why = match error {
@@ -42,11 +42,11 @@ impl Reconnection {
         };
         if self.lost.is_none() {
             self.lost = Some(Instant::now());
-            session.terminal.report(&format!("note: {why}; trying again\n"));
+            cli.terminal.report(&format!("note: {why}; trying again\n"));
         }
         tokio::select! {
             biased;
-            () = &mut session.interrupt => Err(CliError::quiet(Exit::Interrupted)),
+            () = &mut cli.interrupt => Err(CliError::quiet(Exit::Interrupted)),
             () = self.pauses.pause() => Ok(()),
         }
     }

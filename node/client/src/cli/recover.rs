@@ -50,53 +50,53 @@ pub(super) struct ApplyArgs {
     failover: bool,
 }
 
-pub(super) async fn recover(session: &mut CliContext<'_>, command: RecoverCommand) -> Result<(), CliError> {
+pub(super) async fn recover(cli: &mut CliContext<'_>, command: RecoverCommand) -> Result<(), CliError> {
     match command {
         RecoverCommand::Plan(args) => {
-            let plan = session.client.plan_recovery().await?;
-            session.show(args.format, &plan, render)?;
+            let plan = cli.client.plan_recovery().await?;
+            cli.show(args.format, &plan, render)?;
             if args.format == Format::Table {
-                session.print("\nTo apply this plan: longshore recover apply\n")?;
+                cli.print("\nTo apply this plan: longshore recover apply\n")?;
             }
             Ok(())
         }
-        RecoverCommand::Apply(args) => apply(session, args).await,
+        RecoverCommand::Apply(args) => apply(cli, args).await,
     }
 }
 
-async fn apply(session: &mut CliContext<'_>, args: ApplyArgs) -> Result<(), CliError> {
-    let plan = session.client.plan_recovery().await?;
-    let colour = session.terminal.stderr_colour;
-    session.terminal.report(&render(&plan, colour));
+async fn apply(cli: &mut CliContext<'_>, args: ApplyArgs) -> Result<(), CliError> {
+    let plan = cli.client.plan_recovery().await?;
+    let colour = cli.terminal.stderr_colour;
+    cli.terminal.report(&render(&plan, colour));
     if !args.yes {
-        confirm(session).await?;
+        confirm(cli).await?;
     }
     let lost = plan.missing.iter().map(|node| node.id.clone()).collect();
-    let started = session.client.recover(&RecoverRequest { lost }).await?;
+    let started = cli.client.recover(&RecoverRequest { lost }).await?;
     if let Some(node) = &started.restarting {
-        session.terminal.report(&format!("{node} restarts now, and the control group with it\n"));
+        cli.terminal.report(&format!("{node} restarts now, and the control group with it\n"));
     }
-    let done = until_done(session, started.generation).await?;
+    let done = until_done(cli, started.generation).await?;
     let event = done.events.iter().find(|event| event.generation == started.generation);
-    session.print(&event.map_or("the fleet is recovered\n".to_owned(), summary))?;
+    cli.print(&event.map_or("the fleet is recovered\n".to_owned(), summary))?;
     let lost: Vec<String> = plan.missing.into_iter().map(|node| node.name).collect();
     match args.failover {
-        true => super::points::take_over(session, &lost).await,
-        false => session.print(&super::points::unprotected(&session.client.status().await?.unprotected)),
+        true => super::points::take_over(cli, &lost).await,
+        false => cli.print(&super::points::unprotected(&cli.client.status().await?.unprotected)),
     }
 }
 
 /// Asks for digits of the fleet's id: to find them, the operator has to look at `longshore status`,
 /// and so at the right fleet.
-async fn confirm(session: &mut CliContext<'_>) -> Result<(), CliError> {
-    if !session.terminal.stdin_is_terminal {
+async fn confirm(cli: &mut CliContext<'_>) -> Result<(), CliError> {
+    if !cli.terminal.stdin_is_terminal {
         let message = "a recovery has to be confirmed, and standard input is not a terminal";
         return Err(CliError::new(Exit::Usage, message).hint("confirm with --yes"));
     }
-    let fleet = session.client.status().await?.fleet;
+    let fleet = cli.client.status().await?.fleet;
     let question =
         format!("To confirm, enter the first {DIGITS} digits of the fleet's id (see `longshore status`): ");
-    let answer = session.terminal.ask(&question)?;
+    let answer = cli.terminal.ask(&question)?;
     match answer.trim().eq_ignore_ascii_case(&fleet[..DIGITS.min(fleet.len())]) {
         true => Ok(()),
         false => {
@@ -106,11 +106,11 @@ async fn confirm(session: &mut CliContext<'_>) -> Result<(), CliError> {
 }
 
 /// Waits until every group has restarted. The node itself may restart meanwhile.
-async fn until_done(session: &mut CliContext<'_>, generation: u64) -> Result<RecoveryView, CliError> {
+async fn until_done(cli: &mut CliContext<'_>, generation: u64) -> Result<RecoveryView, CliError> {
     let mut heard = Instant::now();
     let mut reported = usize::MAX;
     loop {
-        match session.client.recovery().await {
+        match cli.client.recovery().await {
             Ok(view) => {
                 heard = Instant::now();
                 let left = view.groups_starting.len();
@@ -118,7 +118,7 @@ async fn until_done(session: &mut CliContext<'_>, generation: u64) -> Result<Rec
                     return Ok(view);
                 }
                 if view.generation >= generation && left != reported {
-                    session.terminal.report(&format!("{} to start\n", output::count(left, "group")));
+                    cli.terminal.report(&format!("{} to start\n", output::count(left, "group")));
                     reported = left;
                 }
             }
@@ -127,8 +127,8 @@ async fn until_done(session: &mut CliContext<'_>, generation: u64) -> Result<Rec
         }
         tokio::select! {
             biased;
-            () = &mut session.interrupt => {
-                session.terminal.report("The recovery goes on; `longshore recover plan` shows what is left.\n");
+            () = &mut cli.interrupt => {
+                cli.terminal.report("The recovery goes on; `longshore recover plan` shows what is left.\n");
                 return Err(CliError::quiet(Exit::Interrupted));
             }
             () = Runtime::sleep(POLL_INTERVAL) => {}

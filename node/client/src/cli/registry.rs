@@ -38,22 +38,22 @@ pub(super) struct LogoutArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn login(session: &mut CliContext<'_>, args: LoginArgs) -> Result<(), CliError> {
-    let Some(registry) = args.registry else { return list(session, args.list).await };
+pub(super) async fn login(cli: &mut CliContext<'_>, args: LoginArgs) -> Result<(), CliError> {
+    let Some(registry) = args.registry else { return list(cli, args.list).await };
     let username = match args.username {
         Some(username) => username,
-        None => session.terminal.ask("Username: ")?,
+        None => cli.terminal.ask("Username: ")?,
     };
-    let password = if args.password_stdin || !session.terminal.stdin_is_terminal {
-        let bytes = session.terminal.read_value(PASSWORD_BYTES_MAX)?;
+    let password = if args.password_stdin || !cli.terminal.stdin_is_terminal {
+        let bytes = cli.terminal.read_value(PASSWORD_BYTES_MAX)?;
         let text = String::from_utf8(bytes)
             .map_err(|_| CliError::new(Exit::Usage, "the password on standard input is not valid UTF-8"))?;
         text.trim_end_matches(['\r', '\n']).to_owned()
     } else {
-        session.terminal.ask_secret("Password: ")?
+        cli.terminal.ask_secret("Password: ")?
     };
-    let view = session.client.log_in(&registry, &RegistryLogin { username, password }).await?;
-    session.show(args.list.format, &view, |view, _| {
+    let view = cli.client.log_in(&registry, &RegistryLogin { username, password }).await?;
+    cli.show(args.list.format, &view, |view, _| {
         format!(
             "{}: all nodes are logged in as {}; the next pull will show whether the password is correct\n",
             view.registry, view.username
@@ -61,22 +61,21 @@ pub(super) async fn login(session: &mut CliContext<'_>, args: LoginArgs) -> Resu
     })
 }
 
-pub(super) async fn logout(session: &mut CliContext<'_>, args: LogoutArgs) -> Result<(), CliError> {
-    let gone = session.client.log_out(&args.registry).await;
+pub(super) async fn logout(cli: &mut CliContext<'_>, args: LogoutArgs) -> Result<(), CliError> {
+    let gone = cli.client.log_out(&args.registry).await;
     let view =
         gone.map_err(|error| CliError::from(error).or_hint("`longshore login` lists the registries"))?;
-    session
-        .show(args.format.format, &view, |view, _| format!("{}: all nodes are logged out\n", view.registry))
+    cli.show(args.format.format, &view, |view, _| format!("{}: all nodes are logged out\n", view.registry))
 }
 
-async fn list(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
-    let views = session.client.list_registries().await?;
+async fn list(cli: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
+    let views = cli.client.list_registries().await?;
     if list.quiet {
         let names: String = views.iter().map(|view| format!("{}\n", view.registry)).collect();
-        return session.print(&names);
+        return cli.print(&names);
     }
     let now_ms = Runtime::unix_time_ms();
-    session.show(list.format, &views, |views, colour| {
+    cli.show(list.format, &views, |views, colour| {
         let rows = views.iter().map(|view| -> Vec<Text> {
             vec![
                 view.registry.as_str().into(),

@@ -70,23 +70,23 @@ fn checked_node(text: &str) -> Result<String, String> {
     PlanNode::parse(text).map(|_| text.to_owned()).map_err(|error| error.message)
 }
 
-pub(super) async fn ring(session: &mut CliContext<'_>, command: RingCommand) -> Result<(), CliError> {
+pub(super) async fn ring(cli: &mut CliContext<'_>, command: RingCommand) -> Result<(), CliError> {
     match command {
         RingCommand::Show(args) => {
-            let ring = session.client.ring().await?;
+            let ring = cli.client.ring().await?;
             if ring.stale {
-                session.terminal.report(STALE);
+                cli.terminal.report(STALE);
             }
-            session.show(args.format, &ring, render)
+            cli.show(args.format, &ring, render)
         }
         RingCommand::Plan(args) => {
-            let plan = session.client.plan_ring(&args.add, &args.remove).await?;
-            session.show(args.format.format, &plan, render_plan)
+            let plan = cli.client.plan_ring(&args.add, &args.remove).await?;
+            cli.show(args.format.format, &plan, render_plan)
         }
-        RingCommand::Watch(args) => watch(session, &args).await,
+        RingCommand::Watch(args) => watch(cli, &args).await,
         RingCommand::Pause(args) => {
-            let view = session.client.pause_ring(true).await?;
-            session.show(args.format, &view, |view, _| match view.changes_under_way {
+            let view = cli.client.pause_ring(true).await?;
+            cli.show(args.format, &view, |view, _| match view.changes_under_way {
                 0 => "paused; nothing is under way\n".to_owned(),
                 under_way => {
                     format!("paused; {} under way will finish\n", output::count(under_way as usize, "change"))
@@ -94,12 +94,12 @@ pub(super) async fn ring(session: &mut CliContext<'_>, command: RingCommand) -> 
             })
         }
         RingCommand::Resume(args) => {
-            let view = session.client.pause_ring(false).await?;
-            session.show(args.format, &view, |_, _| "resumed\n".to_owned())
+            let view = cli.client.pause_ring(false).await?;
+            cli.show(args.format, &view, |_, _| "resumed\n".to_owned())
         }
         RingCommand::Rebalance(args) => {
-            let view = session.client.rebalance_ring().await?;
-            session.show(args.format, &view, render_rebalance)
+            let view = cli.client.rebalance_ring().await?;
+            cli.show(args.format, &view, render_rebalance)
         }
     }
 }
@@ -305,14 +305,14 @@ pub(super) fn render_rebalance(view: &RebalanceView, colour: bool) -> String {
     }
 }
 
-async fn watch(session: &mut CliContext<'_>, args: &WatchArgs) -> Result<(), CliError> {
-    let mut watch = session.client.watch_ring(RingWatchQuery { forever: args.forever }).await?;
+async fn watch(cli: &mut CliContext<'_>, args: &WatchArgs) -> Result<(), CliError> {
+    let mut watch = cli.client.watch_ring(RingWatchQuery { forever: args.forever }).await?;
     let mut lines = WatchLines::default();
     let mut settled = false;
     loop {
         let view = tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+            () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
             view = watch.next() => view?,
         };
         let Some(view) = view else { break };
@@ -321,7 +321,7 @@ async fn watch(session: &mut CliContext<'_>, args: &WatchArgs) -> Result<(), Cli
             Format::Json => serde_json::to_string(&view).expect("plain structs encode as JSON") + "\n",
             Format::Table => lines.update(&view),
         };
-        session.print(&text)?;
+        cli.print(&text)?;
     }
     if settled && !args.forever {
         return Ok(());

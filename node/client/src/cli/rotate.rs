@@ -33,51 +33,49 @@ pub(super) struct RotateArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn rotate(session: &mut CliContext<'_>, args: RotateArgs) -> Result<(), CliError> {
-    let mut view = session.client.show_rotation().await?;
+pub(super) async fn rotate(cli: &mut CliContext<'_>, args: RotateArgs) -> Result<(), CliError> {
+    let mut view = cli.client.show_rotation().await?;
     if !args.status {
-        let asks = session.terminal.stdin_is_terminal && !view.users.is_empty() && view.phase.is_none();
+        let asks = cli.terminal.stdin_is_terminal && !view.users.is_empty() && view.phase.is_none();
         if asks {
             let users = output::count(view.users.len(), "user");
             let question = format!(
                 "The tokens and certificates of {users} will stop working over TLS. Rotate the keys?"
             );
-            session.terminal.confirm(&question, args.yes)?;
+            cli.terminal.confirm(&question, args.yes)?;
         }
         let request = RotationRequest { confirmed: args.yes || asks, without_absent: args.without_absent };
-        view = session.client.rotate(&request).await?;
+        view = cli.client.rotate(&request).await?;
         if !args.detach {
-            view = follow(session, &view).await?;
+            view = follow(cli, &view).await?;
         }
     }
-    session.show(args.format.format, &view, |view, _| render(view))
+    cli.show(args.format.format, &view, |view, _| render(view))
 }
 
 /// After `node rm`. `asks`: a person may be there to answer.
-pub(super) async fn offer(session: &mut CliContext<'_>, node: &str, asks: bool) -> Result<(), CliError> {
+pub(super) async fn offer(cli: &mut CliContext<'_>, node: &str, asks: bool) -> Result<(), CliError> {
     let risk = format!("the disk of {node} still has the fleet's keys");
-    session.terminal.report(&format!("note: {risk}; if it was stolen or sold, run `longshore rotate`\n"));
-    let may_rotate =
-        asks && session.terminal.stdin_is_terminal && session.client.show_rotation().await.is_ok();
-    if !may_rotate || session.terminal.confirm("Rotate the keys now?", false).is_err() {
+    cli.terminal.report(&format!("note: {risk}; if it was stolen or sold, run `longshore rotate`\n"));
+    let may_rotate = asks && cli.terminal.stdin_is_terminal && cli.client.show_rotation().await.is_ok();
+    if !may_rotate || cli.terminal.confirm("Rotate the keys now?", false).is_err() {
         return Ok(());
     }
     let format = FormatArgs { format: Format::Table };
-    rotate(session, RotateArgs { status: false, without_absent: false, yes: false, detach: false, format })
-        .await
+    rotate(cli, RotateArgs { status: false, without_absent: false, yes: false, detach: false, format }).await
 }
 
-async fn follow(session: &mut CliContext<'_>, begun: &RotationView) -> Result<RotationView, CliError> {
+async fn follow(cli: &mut CliContext<'_>, begun: &RotationView) -> Result<RotationView, CliError> {
     let mut shown = progress(begun);
-    session.terminal.report(&shown);
+    cli.terminal.report(&shown);
     loop {
         let next = async {
             Runtime::sleep(POLL).await;
-            session.client.show_rotation().await
+            cli.client.show_rotation().await
         };
         let next = tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(CliError::new(Exit::Interrupted, "interrupted").hint(STATUS)),
+            () = &mut cli.interrupt => return Err(CliError::new(Exit::Interrupted, "interrupted").hint(STATUS)),
             next = next => next,
         };
         let line = match next {
@@ -89,7 +87,7 @@ async fn follow(session: &mut CliContext<'_>, begun: &RotationView) -> Result<Ro
             Err(error) => return Err(CliError::from(error).hint(STATUS)),
         };
         if line != shown {
-            session.terminal.report(&line);
+            cli.terminal.report(&line);
             shown = line;
         }
     }

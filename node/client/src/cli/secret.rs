@@ -70,12 +70,12 @@ Examples:
     },
 }
 
-pub(super) async fn secret(session: &mut CliContext<'_>, command: SecretCommand) -> Result<(), CliError> {
+pub(super) async fn secret(cli: &mut CliContext<'_>, command: SecretCommand) -> Result<(), CliError> {
     match command {
         SecretCommand::Set { name, projects, format } => {
-            let value = read_value(session, &name)?;
-            let view = set(session, &name, &value, SecretSharing { projects }).await?;
-            session.show(format.format, &view, |view, _| match &view.used_by[..] {
+            let value = read_value(cli, &name)?;
+            let view = set(cli, &name, &value, SecretSharing { projects }).await?;
+            cli.show(format.format, &view, |view, _| match &view.used_by[..] {
                 [] => format!("{name} is set\n"),
                 users => {
                     format!("{name} is set; a new value goes to {}: see `longshore ls`\n", users.join(", "))
@@ -83,13 +83,13 @@ pub(super) async fn secret(session: &mut CliContext<'_>, command: SecretCommand)
             })
         }
         SecretCommand::Share { name, projects, format } => {
-            let view = session.client.share_secret(&name, &SecretSharing { projects }).await?;
-            session.show(format.format, &view, |view, _| format!("{name} is for {}\n", projects_of(view)))
+            let view = cli.client.share_secret(&name, &SecretSharing { projects }).await?;
+            cli.show(format.format, &view, |view, _| format!("{name} is for {}\n", projects_of(view)))
         }
-        SecretCommand::Ls(list) => ls(session, list).await,
+        SecretCommand::Ls(list) => ls(cli, list).await,
         SecretCommand::Rm { name, format } => {
-            let view = session.client.remove_secret(&name).await?;
-            session.show(format.format, &view, |_, _| format!("{name} is removed\n"))
+            let view = cli.client.remove_secret(&name).await?;
+            cli.show(format.format, &view, |_, _| format!("{name} is removed\n"))
         }
     }
 }
@@ -100,12 +100,12 @@ fn projects_of(view: &SecretView) -> String {
 
 /// The projects come first if the secret exists, so that no other one gets the new value.
 async fn set(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     name: &str,
     value: &[u8],
     sharing: SecretSharing,
 ) -> Result<SecretView, ClientError> {
-    let (client, new) = (&session.client, NewSecret { value: BASE64.encode(value) });
+    let (client, new) = (&cli.client, NewSecret { value: BASE64.encode(value) });
     if sharing.projects.is_empty() {
         return client.set_secret(name, &new).await;
     }
@@ -119,12 +119,12 @@ async fn set(
     }
 }
 
-fn read_value(session: &mut CliContext<'_>, name: &str) -> Result<Zeroizing<Vec<u8>>, CliError> {
+fn read_value(cli: &mut CliContext<'_>, name: &str) -> Result<Zeroizing<Vec<u8>>, CliError> {
     let mut value = Zeroizing::new(Vec::new());
-    if session.terminal.stdin_is_terminal {
-        *value = session.terminal.ask_secret(&format!("Value of {name}: "))?.into_bytes();
+    if cli.terminal.stdin_is_terminal {
+        *value = cli.terminal.ask_secret(&format!("Value of {name}: "))?.into_bytes();
     } else {
-        let read = (&mut session.terminal.stdin).take(SECRET_BYTES_MAX as u64 + 1).read_to_end(&mut value);
+        let read = (&mut cli.terminal.stdin).take(SECRET_BYTES_MAX as u64 + 1).read_to_end(&mut value);
         read.map_err(|error| CliError::new(Exit::Failed, format!("cannot read standard input: {error}")))?;
     }
     match value.len() {
@@ -137,12 +137,12 @@ fn read_value(session: &mut CliContext<'_>, name: &str) -> Result<Zeroizing<Vec<
     }
 }
 
-async fn ls(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
-    let (views, now_ms) = (session.client.list_secrets().await?, Runtime::unix_time_ms());
+async fn ls(cli: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
+    let (views, now_ms) = (cli.client.list_secrets().await?, Runtime::unix_time_ms());
     if list.quiet {
-        return session.print(&views.iter().map(|view| format!("{}\n", view.name)).collect::<String>());
+        return cli.print(&views.iter().map(|view| format!("{}\n", view.name)).collect::<String>());
     }
-    session.show(list.format, &views, |views, colour| {
+    cli.show(list.format, &views, |views, colour| {
         let rows = views.iter().map(|view| -> Vec<Text> {
             let users =
                 if view.used_by.is_empty() { output::NONE.to_owned() } else { view.used_by.join(", ") };

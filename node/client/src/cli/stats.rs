@@ -33,21 +33,21 @@ pub(super) struct StatsArgs {
     format: Format,
 }
 
-pub(super) async fn stats(session: &mut CliContext<'_>, args: StatsArgs) -> Result<(), CliError> {
-    let mut before = sample(session, &args).await?;
+pub(super) async fn stats(cli: &mut CliContext<'_>, args: StatsArgs) -> Result<(), CliError> {
+    let mut before = sample(cli, &args).await?;
     if args.format == Format::Json {
-        return session.print(&output::json(&before));
+        return cli.print(&output::json(&before));
     }
-    let is_live = !args.no_stream && session.terminal.stdout_is_terminal;
+    let is_live = !args.no_stream && cli.terminal.stdout_is_terminal;
     loop {
         tokio::select! {
             biased;
-            () = &mut session.interrupt => return Ok(()),
+            () = &mut cli.interrupt => return Ok(()),
             () = Runtime::sleep(SAMPLE_INTERVAL) => {}
         }
-        let now = sample(session, &args).await?;
-        let table = render(&before.containers, &now.containers, session.terminal.stdout_colour);
-        session.print(&if is_live { format!("{CLEAR}{table}") } else { table })?;
+        let now = sample(cli, &args).await?;
+        let table = render(&before.containers, &now.containers, cli.terminal.stdout_colour);
+        cli.print(&if is_live { format!("{CLEAR}{table}") } else { table })?;
         if !is_live {
             return Ok(());
         }
@@ -55,10 +55,10 @@ pub(super) async fn stats(session: &mut CliContext<'_>, args: StatsArgs) -> Resu
     }
 }
 
-async fn sample(session: &mut CliContext<'_>, args: &StatsArgs) -> Result<UsageList, CliError> {
-    let mut list = session.client.list_usage(args.on.as_deref()).await?;
+async fn sample(cli: &mut CliContext<'_>, args: &StatsArgs) -> Result<UsageList, CliError> {
+    let mut list = cli.client.list_usage(args.on.as_deref()).await?;
     for missing in &list.missing {
-        session.terminal.report(&format!("note: {} is not in this list: {}\n", missing.node, missing.why));
+        cli.terminal.report(&format!("note: {} is not in this list: {}\n", missing.node, missing.why));
     }
     let is = |name: &String, used: &UsageView| used.container == *name || used.id.starts_with(name);
     if let Some(unknown) = args.names.iter().find(|name| !list.containers.iter().any(|used| is(name, used))) {

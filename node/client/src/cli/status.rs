@@ -6,17 +6,17 @@ use super::error::{CliError, Exit};
 use super::{incident, offsite, output, points};
 use longshore_api::types::StatusView;
 
-pub(super) async fn status(session: &mut CliContext<'_>, args: FormatArgs) -> Result<(), CliError> {
-    let mut status = session.client.status().await?;
+pub(super) async fn status(cli: &mut CliContext<'_>, args: FormatArgs) -> Result<(), CliError> {
+    let mut status = cli.client.status().await?;
     let has_failed = status.unprotected.iter().any(|gap| gap.is_failure);
-    let incident = if status.warnings.is_empty() { None } else { incident::find(session, args.format).await };
+    let incident = if status.warnings.is_empty() { None } else { incident::find(cli, args.format).await };
     let mut text = String::new();
     if let Some(incident) = incident {
         text = incident::render(&incident);
         status.unprotected.retain(|gap| incident.projects.iter().all(|project| project.name != gap.session));
         status.warnings = incident.other_warnings;
     }
-    session.show(args.format, &status, |status, _| {
+    cli.show(args.format, &status, |status, _| {
         text + &points::unprotected(&status.unprotected)
             + &offsite::summary(&status.offsite)
             + &render(status)

@@ -93,27 +93,27 @@ pub(super) struct ExecArgs {
     pub(super) command: Vec<String>,
 }
 
-pub(super) async fn logs(session: &mut CliContext<'_>, args: LogsArgs) -> Result<(), CliError> {
-    logs_of(session, args.name, args.options).await
+pub(super) async fn logs(cli: &mut CliContext<'_>, args: LogsArgs) -> Result<(), CliError> {
+    logs_of(cli, args.name, args.options).await
 }
 
 pub(super) async fn logs_of(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: String,
     args: LogOptions,
 ) -> Result<(), CliError> {
-    let watch = session.client.logs(&name, &args.query()).await.map_err(with_list_hint)?;
-    print_logs(session, name, &args, watch).await
+    let watch = cli.client.logs(&name, &args.query()).await.map_err(with_list_hint)?;
+    print_logs(cli, name, &args, watch).await
 }
 
 pub(super) async fn print_logs(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: String,
     args: &LogOptions,
     watch: Watch<OutputView>,
 ) -> Result<(), CliError> {
-    let mut printer = Printer::of_logs((!args.no_prefix).then_some(name), session.terminal.stdout_colour);
-    match show(session, watch, &mut printer).await? {
+    let mut printer = Printer::of_logs((!args.no_prefix).then_some(name), cli.terminal.stdout_colour);
+    match show(cli, watch, &mut printer).await? {
         StreamEnd::All | StreamEnd::Exit(_) => Ok(()),
         StreamEnd::Interrupted => Err(CliError::quiet(Exit::Interrupted)),
         StreamEnd::Lost(why) => {
@@ -122,7 +122,7 @@ pub(super) async fn print_logs(
     }
 }
 
-pub(super) async fn exec(session: &mut CliContext<'_>, args: ExecArgs) -> Result<(), CliError> {
+pub(super) async fn exec(cli: &mut CliContext<'_>, args: ExecArgs) -> Result<(), CliError> {
     if args.index.is_some() {
         return Err(
             CliError::new(Exit::Usage, "--index is for the services of a project").hint("leave out `op`")
@@ -130,7 +130,7 @@ pub(super) async fn exec(session: &mut CliContext<'_>, args: ExecArgs) -> Result
     }
     let request = ExecRequest {
         command: without_dashes(args.command),
-        env: with_values(session, args.env),
+        env: with_values(cli, args.env),
         user: args.user,
         working_dir: args.workdir,
         on: args.on,
@@ -138,26 +138,26 @@ pub(super) async fn exec(session: &mut CliContext<'_>, args: ExecArgs) -> Result
     let mut printer = Printer::only(None);
     let attached = AttachOptions { input: args.interactive, terminal: args.tty };
     let end = if attached.input || attached.terminal {
-        attached.check(session)?;
-        attach::run_interactive(session, &args.name, request, attached, &mut printer).await?
+        attached.check(cli)?;
+        attach::run_interactive(cli, &args.name, request, attached, &mut printer).await?
     } else {
-        let watch = session.client.exec(&args.name, &request).await.map_err(with_list_hint)?;
-        let end = show(session, watch, &mut printer).await?;
-        if (session.terminal.has_input)() {
-            session.terminal.report("note: standard input was not passed to the command; use -i\n");
+        let watch = cli.client.exec(&args.name, &request).await.map_err(with_list_hint)?;
+        let end = show(cli, watch, &mut printer).await?;
+        if (cli.terminal.has_input)() {
+            cli.terminal.report("note: standard input was not passed to the command; use -i\n");
         }
         end
     };
-    ended(session, end)
+    ended(cli, end)
 }
 
 /// The result of this command, given how the process in the container has ended.
-pub(super) fn ended(session: &mut CliContext<'_>, end: StreamEnd) -> Result<(), CliError> {
+pub(super) fn ended(cli: &mut CliContext<'_>, end: StreamEnd) -> Result<(), CliError> {
     match end {
         StreamEnd::Exit(0) => Ok(()),
         StreamEnd::Exit(code) => Err(CliError::quiet(Exit::Command(u8::try_from(code).unwrap_or(u8::MAX)))),
         StreamEnd::Interrupted => {
-            session.terminal.report("Interrupted; the command goes on in the container.\n");
+            cli.terminal.report("Interrupted; the command goes on in the container.\n");
             Err(CliError::quiet(Exit::Interrupted))
         }
         StreamEnd::Lost(why) => Err(CliError::new(Exit::Failed, why)),
@@ -189,7 +189,7 @@ pub(super) enum StreamEnd {
 }
 
 pub(super) async fn show(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut watch: Watch<OutputView>,
     printer: &mut Printer,
 ) -> Result<StreamEnd, CliError> {
@@ -197,7 +197,7 @@ pub(super) async fn show(
     loop {
         let next = tokio::select! {
             biased;
-            () = &mut session.interrupt => {
+            () = &mut cli.interrupt => {
                 end = StreamEnd::Interrupted;
                 break;
             }
@@ -205,7 +205,7 @@ pub(super) async fn show(
         };
         match next {
             Some(OutputView::Piece { node, container, stream, data }) => {
-                printer.print(session, &node, &container, stream, &data)?;
+                printer.print(cli, &node, &container, stream, &data)?;
             }
             Some(OutputView::Exit { code }) => end = StreamEnd::Exit(code),
             Some(OutputView::Lost { node, container, why }) => {
@@ -214,15 +214,15 @@ pub(super) async fn show(
             None => break,
         }
     }
-    printer.finish(session)?;
+    printer.finish(cli)?;
     Ok(end)
 }
 
-fn write(session: &mut CliContext<'_>, stream: OutputStream, bytes: &[u8]) -> Result<(), CliError> {
+fn write(cli: &mut CliContext<'_>, stream: OutputStream, bytes: &[u8]) -> Result<(), CliError> {
     match stream {
-        OutputStream::Stdout => session.terminal.print_bytes(bytes),
+        OutputStream::Stdout => cli.terminal.print_bytes(bytes),
         OutputStream::Stderr => {
-            session.terminal.report_bytes(bytes);
+            cli.terminal.report_bytes(bytes);
             Ok(())
         }
     }
@@ -277,7 +277,7 @@ impl Printer {
     /// Prints what it can of a piece. `data` is in base64.
     pub(super) fn print(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         node: &str,
         container: &str,
         stream: OutputStream,
@@ -287,37 +287,32 @@ impl Printer {
             CliError::new(Exit::Failed, format!("the node sent output that cannot be read: {error}"))
         })?;
         for (stream, text) in self.take(node, container, stream, &bytes) {
-            self.pass(session, stream, &text)?;
+            self.pass(cli, stream, &text)?;
         }
         Ok(())
     }
 
     /// Prints all that was held back.
-    pub(super) fn finish(&mut self, session: &mut CliContext<'_>) -> Result<(), CliError> {
+    pub(super) fn finish(&mut self, cli: &mut CliContext<'_>) -> Result<(), CliError> {
         for (stream, text) in self.rest() {
-            self.pass(session, stream, &text)?;
+            self.pass(cli, stream, &text)?;
         }
         let tamers = std::mem::take(&mut self.tamers);
         for (stream, tamer) in [OutputStream::Stdout, OutputStream::Stderr].into_iter().zip(tamers) {
-            write(session, stream, tamer.finish().as_bytes())?;
+            write(cli, stream, tamer.finish().as_bytes())?;
         }
         Ok(())
     }
 
-    fn pass(
-        &mut self,
-        session: &mut CliContext<'_>,
-        stream: OutputStream,
-        text: &[u8],
-    ) -> Result<(), CliError> {
+    fn pass(&mut self, cli: &mut CliContext<'_>, stream: OutputStream, text: &[u8]) -> Result<(), CliError> {
         let (is_terminal, tamer) = match stream {
-            OutputStream::Stdout => (session.terminal.stdout_is_terminal, &mut self.tamers[0]),
-            OutputStream::Stderr => (session.terminal.stderr_is_terminal, &mut self.tamers[1]),
+            OutputStream::Stdout => (cli.terminal.stdout_is_terminal, &mut self.tamers[0]),
+            OutputStream::Stderr => (cli.terminal.stderr_is_terminal, &mut self.tamers[1]),
         };
         if is_terminal && !self.is_raw {
-            write(session, stream, tamer.pass(text).as_bytes())
+            write(cli, stream, tamer.pass(text).as_bytes())
         } else {
-            write(session, stream, text)
+            write(cli, stream, text)
         }
     }
 
@@ -380,8 +375,8 @@ impl Printer {
 }
 
 /// As with Docker, a name without a value copies the variable from this environment, if it is set.
-pub(super) fn with_values(session: &CliContext<'_>, given: Vec<String>) -> Vec<String> {
-    let variable = |text: String| match session.terminal.variables.get(&text) {
+pub(super) fn with_values(cli: &CliContext<'_>, given: Vec<String>) -> Vec<String> {
+    let variable = |text: String| match cli.terminal.variables.get(&text) {
         Some(value) if !text.contains('=') => format!("{text}={value}"),
         _ => text,
     };

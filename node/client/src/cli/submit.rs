@@ -261,50 +261,50 @@ pub(super) struct RetryArgs {
     shown: OutputArgs,
 }
 
-pub(super) async fn pull(session: &mut CliContext<'_>, args: PullArgs) -> Result<(), CliError> {
+pub(super) async fn pull(cli: &mut CliContext<'_>, args: PullArgs) -> Result<(), CliError> {
     let action = Action::Pull { images: args.images };
-    submit_and_follow(session, action, StrategyArg::Replicated, args.place, args.how).await
+    submit_and_follow(cli, action, StrategyArg::Replicated, args.place, args.how).await
 }
 
-pub(super) async fn push(session: &mut CliContext<'_>, args: PushArgs) -> Result<(), CliError> {
+pub(super) async fn push(cli: &mut CliContext<'_>, args: PushArgs) -> Result<(), CliError> {
     let action = Action::Push { images: args.images };
-    submit_and_follow(session, action, StrategyArg::Local, args.place, args.how).await
+    submit_and_follow(cli, action, StrategyArg::Local, args.place, args.how).await
 }
 
-pub(super) async fn tag(session: &mut CliContext<'_>, args: TagArgs) -> Result<(), CliError> {
+pub(super) async fn tag(cli: &mut CliContext<'_>, args: TagArgs) -> Result<(), CliError> {
     let action = Action::Tag { source: args.source, targets: args.targets };
-    submit_and_follow(session, action, StrategyArg::Local, args.place, args.how).await
+    submit_and_follow(cli, action, StrategyArg::Local, args.place, args.how).await
 }
 
 /// Runs the failed parts of an operation again, as a new operation.
-pub(super) async fn retry(session: &mut CliContext<'_>, args: RetryArgs) -> Result<(), CliError> {
+pub(super) async fn retry(cli: &mut CliContext<'_>, args: RetryArgs) -> Result<(), CliError> {
     let what = Submission::Again(args.id);
     let key = args.idempotency_key.unwrap_or_else(new_key);
-    submit_and_print(session, what, key, args.detach, args.shown).await
+    submit_and_print(cli, what, key, args.detach, args.shown).await
 }
 
 pub(super) async fn submit_and_follow(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     action: Action,
     usual: StrategyArg,
     place: PlacementArgs,
     how: SubmitArgs,
 ) -> Result<(), CliError> {
     let (what, key) = build_request(action, usual, place, &how);
-    submit_and_print(session, what, key, how.detach, how.shown).await
+    submit_and_print(cli, what, key, how.detach, how.shown).await
 }
 
 /// Submits an operation and waits for its success. Leaves standard output to the caller.
 pub(super) async fn submit_and_wait(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     action: Action,
     usual: StrategyArg,
     place: PlacementArgs,
     how: SubmitArgs,
 ) -> Result<OperationView, CliError> {
     let (what, key) = build_request(action, usual, place, &how);
-    let operation = submit_and_report(session, &what, &key, how.is_quiet()).await?;
-    follow::until_done(session, operation, how.is_quiet()).await
+    let operation = submit_and_report(cli, &what, &key, how.is_quiet()).await?;
+    follow::until_done(cli, operation, how.is_quiet()).await
 }
 
 /// The request and its idempotency key, which all attempts share.
@@ -340,41 +340,41 @@ fn build_request(
 }
 
 async fn submit_and_print(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     what: Submission,
     key: String,
     detach: bool,
     OutputArgs { format, quiet }: OutputArgs,
 ) -> Result<(), CliError> {
-    let operation = submit_and_report(session, &what, &key, quiet).await?;
+    let operation = submit_and_report(cli, &what, &key, quiet).await?;
     if detach {
         return match is_json(format) {
-            true => session.print(&output::json(&operation)),
-            false => session.print(&format!("{}\n", operation.id)),
+            true => cli.print(&output::json(&operation)),
+            false => cli.print(&format!("{}\n", operation.id)),
         };
     }
-    let views = OperationFollower::of(session.client.clone(), operation.id.clone(), None);
-    follow::follow_to_end(session, operation, views, format, quiet).await
+    let views = OperationFollower::of(cli.client.clone(), operation.id.clone(), None);
+    follow::follow_to_end(cli, operation, views, format, quiet).await
 }
 
 /// Submits the operation and reports the nodes that it skips.
 async fn submit_and_report(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     what: &Submission,
     key: &str,
     quiet: bool,
 ) -> Result<OperationView, CliError> {
     let operation = tokio::select! {
         biased;
-        () = &mut session.interrupt => {
-            session.terminal.report("Interrupted; the operation may have been submitted: see `longshore op ls`.\n");
+        () = &mut cli.interrupt => {
+            cli.terminal.report("Interrupted; the operation may have been submitted: see `longshore op ls`.\n");
             return Err(CliError::quiet(Exit::Interrupted));
         }
-        submitted = submit(&session.client, what, key, PAUSES) => submitted?,
+        submitted = submit(&cli.client, what, key, PAUSES) => submitted?,
     };
     if !quiet {
         for MissingNode { node, why } in &operation.left_out {
-            session.terminal.report(&format!("note: skipping {node}: it {why}\n"));
+            cli.terminal.report(&format!("note: skipping {node}: it {why}\n"));
         }
     }
     Ok(operation)

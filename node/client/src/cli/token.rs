@@ -46,30 +46,30 @@ pub(super) struct CreateArgs {
     format: Format,
 }
 
-pub(super) async fn token(session: &mut CliContext<'_>, command: TokenCommand) -> Result<(), CliError> {
+pub(super) async fn token(cli: &mut CliContext<'_>, command: TokenCommand) -> Result<(), CliError> {
     match command {
         TokenCommand::Create(args) => {
             let ttl_ms = u64::try_from(args.ttl.as_millis()).unwrap_or(u64::MAX);
             let request = TokenCreate { ttl_ms: Some(ttl_ms), uses: Some(args.uses) };
-            let created = session.client.create_token(&request).await?;
+            let created = cli.client.create_token(&request).await?;
             if args.quiet {
-                return session.print(&format!("{}\n", created.token));
+                return cli.print(&format!("{}\n", created.token));
             }
-            session.show(args.format, &created, |created, _| render_created(created))
+            cli.show(args.format, &created, |created, _| render_created(created))
         }
         TokenCommand::Ls(args) => {
-            let tokens = session.client.list_tokens().await?;
+            let tokens = cli.client.list_tokens().await?;
             if args.quiet {
                 let ids: String = tokens.iter().map(|token| format!("{}\n", token.id)).collect();
-                return session.print(&ids);
+                return cli.print(&ids);
             }
-            session.show(args.format, &tokens, |tokens, colour| render_list(tokens, colour))
+            cli.show(args.format, &tokens, |tokens, colour| render_list(tokens, colour))
         }
         TokenCommand::Revoke { id } => {
-            let revoked = session.client.revoke_token(&id).await;
+            let revoked = cli.client.revoke_token(&id).await;
             let token = revoked
                 .map_err(|error| CliError::from(error).or_hint("`longshore token ls` lists the tokens"))?;
-            session.print(&format!("{} was revoked\n", token.id))
+            cli.print(&format!("{} was revoked\n", token.id))
         }
     }
 }

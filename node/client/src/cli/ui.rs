@@ -18,31 +18,26 @@ pub(super) struct UiArgs {
     link: bool,
 }
 
-pub(super) async fn ui(session: &mut CliContext<'_>, args: UiArgs) -> Result<(), CliError> {
-    let status = session.client.status().await?;
+pub(super) async fn ui(cli: &mut CliContext<'_>, args: UiArgs) -> Result<(), CliError> {
+    let status = cli.client.status().await?;
     let host = status.address.rsplit_once(':').map_or(status.address.as_str(), |(host, _)| host);
     let loopback = format!("http://127.0.0.1:{}", args.port);
     // Scripts append to the address, and their logs must not get a secret.
-    if !args.link && !session.terminal.stdout_is_terminal {
-        return show_address(
-            session,
-            &loopback,
-            host,
-            "`longshore ui --link` prints a link that logs in once",
-        );
+    if !args.link && !cli.terminal.stdout_is_terminal {
+        return show_address(cli, &loopback, host, "`longshore ui --link` prints a link that logs in once");
     }
-    let link = match session.client.create_login_link().await {
+    let link = match cli.client.create_login_link().await {
         Ok(link) => link,
         Err(error) if args.link => return Err(error.into()),
         // The node is older, or the client uses the read-only port.
         Err(error) => {
-            return show_address(session, &loopback, host, &format!("the node gave no login link: {error}"));
+            return show_address(cli, &loopback, host, &format!("the node gave no login link: {error}"));
         }
     };
 
-    let origin = origin_of(session, &link, args.port).unwrap_or(loopback);
+    let origin = origin_of(cli, &link, args.port).unwrap_or(loopback);
     let url = |origin: &str| format!("{origin}/ui/#login={}", link.pass.secret);
-    session.print(&format!("{}\n", url(&origin)))?;
+    cli.print(&format!("{}\n", url(&origin)))?;
     if args.link {
         return Ok(());
     }
@@ -54,14 +49,14 @@ pub(super) async fn ui(session: &mut CliContext<'_>, args: UiArgs) -> Result<(),
             notes.push_str(&format!("or open there:\n  {}\n", url(secure)));
         }
     }
-    session.terminal.report(&notes);
+    cli.terminal.report(&notes);
     Ok(())
 }
 
 /// Prints the address without a login.
-fn show_address(session: &mut CliContext<'_>, origin: &str, host: &str, note: &str) -> Result<(), CliError> {
-    session.print(&format!("{origin}/ui/\n"))?;
-    session.terminal.report(&format!(
+fn show_address(cli: &mut CliContext<'_>, origin: &str, host: &str, note: &str) -> Result<(), CliError> {
+    cli.print(&format!("{origin}/ui/\n"))?;
+    cli.terminal.report(&format!(
         "{note}\nto log in with an access token, once the fleet has users, open\n  \
          https://{host}:{API_TLS_PORT}/ui/\n{}",
         tunnel(origin, host)
@@ -70,10 +65,10 @@ fn show_address(session: &mut CliContext<'_>, origin: &str, host: &str, note: &s
 }
 
 /// Where a browser on this machine reaches the node that has issued the link.
-fn origin_of(session: &CliContext<'_>, link: &LoginLink, port: u16) -> Option<String> {
-    let target = session.client.target();
+fn origin_of(cli: &CliContext<'_>, link: &LoginLink, port: u16) -> Option<String> {
+    let target = cli.client.target();
     // A route chooses the node, so only the reply tells which one it was.
-    if session.client.place() != target.to_string() {
+    if cli.client.place() != target.to_string() {
         return link.secure_origin.clone().or_else(|| link.local_origin.clone());
     }
     if matches!(target, Target::Https { .. }) {

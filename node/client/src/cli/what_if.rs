@@ -85,8 +85,8 @@ fn save(path: &Path, text: &str) -> Result<(), CliError> {
 }
 
 /// A pipeline must be able to tell a misspelt host from a finding.
-async fn ask(session: &CliContext<'_>, query: &WhatIfQuery) -> Result<WhatIfReport, CliError> {
-    session.client.what_if(query).await.map_err(|error| match &error {
+async fn ask(cli: &CliContext<'_>, query: &WhatIfQuery) -> Result<WhatIfReport, CliError> {
+    cli.client.what_if(query).await.map_err(|error| match &error {
         ClientError::Api { error: api, .. } if api.code == ErrorCode::NotFound => {
             CliError { exit: Exit::Usage, ..error.into() }
         }
@@ -94,14 +94,14 @@ async fn ask(session: &CliContext<'_>, query: &WhatIfQuery) -> Result<WhatIfRepo
     })
 }
 
-pub(super) async fn what_if(session: &mut CliContext<'_>, args: WhatIfArgs) -> Result<(), CliError> {
+pub(super) async fn what_if(cli: &mut CliContext<'_>, args: WhatIfArgs) -> Result<(), CliError> {
     let is_for_each = args.question.is_none();
     if !is_for_each && (args.all || args.scenario.is_some()) {
         return Err(CliError::new(Exit::Usage, "--all and --scenario are questions of their own"));
     }
     if let Some(path) = &args.scenario {
-        save(path, &session.client.fleet_scenario().await?.toml)?;
-        return session.print(&format!(
+        save(path, &cli.client.fleet_scenario().await?.toml)?;
+        return cli.print(&format!(
             "Draw faults for it: longshore sim sweep --seeds 0..100 --scenario {}\n",
             path.display()
         ));
@@ -112,14 +112,14 @@ pub(super) async fn what_if(session: &mut CliContext<'_>, args: WhatIfArgs) -> R
     let about =
         |event, it: HostArgs| WhatIfQuery { event, hosts: list(&it.nodes), zone: it.zone, ..query.clone() };
     let (FormatArgs { format }, report) = match args.question {
-        None => (args.format, ask(session, &query).await?),
-        Some(Question::Dies(it)) => (it.format, ask(session, &about(WhatIfEvent::Dies, it)).await?),
-        Some(Question::Cut(it)) => (it.format, ask(session, &about(WhatIfEvent::Cut, it)).await?),
-        Some(Question::Drain(it)) => (it.format, ask(session, &about(WhatIfEvent::Drain, it)).await?),
-        Some(Question::Deploy(it)) => (it.format, Box::pin(deploy::what_if(session, *it, &query)).await?),
+        None => (args.format, ask(cli, &query).await?),
+        Some(Question::Dies(it)) => (it.format, ask(cli, &about(WhatIfEvent::Dies, it)).await?),
+        Some(Question::Cut(it)) => (it.format, ask(cli, &about(WhatIfEvent::Cut, it)).await?),
+        Some(Question::Drain(it)) => (it.format, ask(cli, &about(WhatIfEvent::Drain, it)).await?),
+        Some(Question::Deploy(it)) => (it.format, Box::pin(deploy::what_if(cli, *it, &query)).await?),
     };
     let format = if output::is_json(format) { format } else { args.format.format };
-    session.show(format, &report, |report, colour| render(report, is_for_each, colour))?;
+    cli.show(format, &report, |report, colour| render(report, is_for_each, colour))?;
     args.html.iter().try_for_each(|path| save(path, &page(&report, is_for_each).to_string()))?;
     match report.verdict {
         WhatIfVerdict::Safe => Ok(()),

@@ -50,15 +50,15 @@ pub(crate) struct CreateArgs {
 }
 
 pub(super) async fn certificate(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     command: CertificateCommand,
     server: &dyn ServerCommands,
 ) -> Result<(), CliError> {
     match command {
-        CertificateCommand::Create(args) => create(session, args, server).await,
+        CertificateCommand::Create(args) => create(cli, args, server).await,
         CertificateCommand::Revoke { serial } => {
-            let revoked = session.client.revoke_certificate(&serial).await?;
-            session.print(&format!(
+            let revoked = cli.client.revoke_certificate(&serial).await?;
+            cli.print(&format!(
                 "No node accepts a certificate with the serial number {} any more\n",
                 revoked.serial
             ))
@@ -67,7 +67,7 @@ pub(super) async fn certificate(
 }
 
 async fn create(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     args: CreateArgs,
     server: &dyn ServerCommands,
 ) -> Result<(), CliError> {
@@ -78,12 +78,12 @@ async fn create(
         return Err(exists(path));
     }
     let UserKey { key, signing_request } = server.user_key()?;
-    let signed = session.client.create_certificate(&CertificateCreate { user, signing_request }).await;
+    let signed = cli.client.create_certificate(&CertificateCreate { user, signing_request }).await;
     let signed = signed.map_err(|error| or_list(error, "`longshore access user ls` lists the users"))?;
     let texts =
         [(signed.authority.as_str(), 0o644), (signed.certificate.as_str(), 0o644), (key.as_str(), 0o600)];
     write_all(&out, &paths, texts)?;
-    session.show(format.format, &signed, |signed, _| {
+    cli.show(format.format, &signed, |signed, _| {
         output::fields(&[
             ("user", signed.user.clone()),
             ("serial", signed.serial.clone()),

@@ -102,30 +102,30 @@ fn permission_parser() -> PossibleValuesParser {
 }
 
 pub(super) async fn access(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     command: AccessCommand,
     server: &dyn ServerCommands,
 ) -> Result<(), CliError> {
     match command {
-        AccessCommand::User(command) => user::user(session, command).await,
-        AccessCommand::Role(command) => role::role(session, command).await,
-        AccessCommand::Token(command) => token::token(session, command).await,
-        AccessCommand::Cert(command) => certificate::certificate(session, command, server).await,
-        AccessCommand::Can(args) => can(session, args).await,
+        AccessCommand::User(command) => user::user(cli, command).await,
+        AccessCommand::Role(command) => role::role(cli, command).await,
+        AccessCommand::Token(command) => token::token(cli, command).await,
+        AccessCommand::Cert(command) => certificate::certificate(cli, command, server).await,
+        AccessCommand::Can(args) => can(cli, args).await,
         AccessCommand::Whoami(args) => {
-            let caller = session.client.caller().await?;
-            session.show(args.format, &caller, |caller, _| render_caller(caller))
+            let caller = cli.client.caller().await?;
+            cli.show(args.format, &caller, |caller, _| render_caller(caller))
         }
     }
 }
 
-async fn can(session: &mut CliContext<'_>, args: CanArgs) -> Result<(), CliError> {
+async fn can(cli: &mut CliContext<'_>, args: CanArgs) -> Result<(), CliError> {
     let CanArgs { user, action, container, session: within, on, format } = args;
     let query = AccessQuery { user, action, session: within, node: on, owner: None };
     let queries = match container {
         None => vec![query],
         Some(name) => {
-            let found = containers(session, &name, query.node.as_deref()).await?.into_iter();
+            let found = containers(cli, &name, query.node.as_deref()).await?.into_iter();
             let of = |container: ContainerView| AccessQuery {
                 node: Some(container.node),
                 owner: Some(container.owner.unwrap_or_default()),
@@ -137,12 +137,12 @@ async fn can(session: &mut CliContext<'_>, args: CanArgs) -> Result<(), CliError
     // Several nodes can have a container of this name. The user must be allowed to use all of them.
     let mut decision = AccessDecision { allowed: true, reason: None };
     for query in &queries {
-        decision = session.client.check_access(query).await?;
+        decision = cli.client.check_access(query).await?;
         if !decision.allowed {
             break;
         }
     }
-    session.show(format.format, &decision, |decision, _| match (decision.allowed, &decision.reason) {
+    cli.show(format.format, &decision, |decision, _| match (decision.allowed, &decision.reason) {
         (true, _) => "yes\n".to_owned(),
         (false, Some(reason)) => format!("no: {reason}\n"),
         (false, None) => "no\n".to_owned(),
@@ -152,11 +152,11 @@ async fn can(session: &mut CliContext<'_>, args: CanArgs) -> Result<(), CliError
 
 /// The containers with this name or id. There is at least one.
 async fn containers(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     on: Option<&str>,
 ) -> Result<Vec<ContainerView>, CliError> {
-    let mut list = session.client.list_containers(on).await?;
+    let mut list = cli.client.list_containers(on).await?;
     // A short name can also be the beginning of the id of another container.
     let is_name = list.containers.iter().any(|container| container.name == name);
     list.containers.retain(|container| match is_name {
@@ -165,7 +165,7 @@ async fn containers(
     });
     if list.containers.is_empty() {
         for missing in &list.missing {
-            session.terminal.report(&format!("note: {} did not answer: {}\n", missing.node, missing.why));
+            cli.terminal.report(&format!("note: {} did not answer: {}\n", missing.node, missing.why));
         }
         let error = CliError::new(Exit::Failed, format!("there is no container {name:?}"));
         return Err(error.hint("`longshore ps --all` lists the containers"));

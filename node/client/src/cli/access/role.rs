@@ -42,31 +42,31 @@ pub(crate) struct SetArgs {
     own_containers: bool,
 }
 
-pub(super) async fn role(session: &mut CliContext<'_>, command: RoleCommand) -> Result<(), CliError> {
+pub(super) async fn role(cli: &mut CliContext<'_>, command: RoleCommand) -> Result<(), CliError> {
     match command {
-        RoleCommand::Ls(args) => list(session, args).await,
+        RoleCommand::Ls(args) => list(cli, args).await,
         RoleCommand::Set(args) => {
             let SetArgs { role, permissions, own_containers } = args;
-            let set = session.client.set_role(&role, &RoleUpdate { permissions, own_containers }).await?;
+            let set = cli.client.set_role(&role, &RoleUpdate { permissions, own_containers }).await?;
             let which = if set.own_containers { ", for own containers only" } else { "" };
-            session.print(&format!("{}: {}{which}\n", set.name, permissions_text(&set.permissions)))
+            cli.print(&format!("{}: {}{which}\n", set.name, permissions_text(&set.permissions)))
         }
         RoleCommand::Rm { role } => {
-            let removed = session.client.remove_role(&role).await;
+            let removed = cli.client.remove_role(&role).await;
             let removed =
                 removed.map_err(|error| or_list(error, "`longshore access role ls` lists the roles"))?;
-            session.print(&format!("{} was removed\n", removed.name))
+            cli.print(&format!("{} was removed\n", removed.name))
         }
     }
 }
 
-pub(super) async fn list(session: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
-    let roles = session.client.list_roles().await?;
+pub(super) async fn list(cli: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
+    let roles = cli.client.list_roles().await?;
     if args.quiet {
         let names: String = roles.iter().map(|role| format!("{}\n", role.name)).collect();
-        return session.print(&names);
+        return cli.print(&names);
     }
-    session.show(args.format, &roles, |roles, colour| render_list(roles, colour))
+    cli.show(args.format, &roles, |roles, colour| render_list(roles, colour))
 }
 
 fn render_list(roles: &[RoleView], colour: bool) -> String {

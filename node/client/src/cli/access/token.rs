@@ -59,34 +59,34 @@ pub(crate) struct CreateArgs {
     format: FormatArgs,
 }
 
-pub(super) async fn token(session: &mut CliContext<'_>, command: TokenCommand) -> Result<(), CliError> {
+pub(super) async fn token(cli: &mut CliContext<'_>, command: TokenCommand) -> Result<(), CliError> {
     match command {
-        TokenCommand::Create(args) => create(session, args).await,
+        TokenCommand::Create(args) => create(cli, args).await,
         TokenCommand::Ls(args) => {
-            let tokens = session.client.list_access_tokens().await?;
+            let tokens = cli.client.list_access_tokens().await?;
             if args.quiet {
                 let ids: String = tokens.iter().map(|token| format!("{}\n", token.id)).collect();
-                return session.print(&ids);
+                return cli.print(&ids);
             }
             let now_ms = Runtime::unix_time_ms();
-            session.show(args.format, &tokens, |tokens, colour| render_list(tokens, now_ms, colour))
+            cli.show(args.format, &tokens, |tokens, colour| render_list(tokens, now_ms, colour))
         }
         TokenCommand::Revoke { id } => {
-            let revoked = session.client.revoke_access_token(&id).await;
+            let revoked = cli.client.revoke_access_token(&id).await;
             let token =
                 revoked.map_err(|error| or_list(error, "`longshore access token ls` lists the tokens"))?;
-            session.print(&format!("{} of {} was revoked\n", token.id, token.user))
+            cli.print(&format!("{} of {} was revoked\n", token.id, token.user))
         }
     }
 }
 
-async fn create(session: &mut CliContext<'_>, args: CreateArgs) -> Result<(), CliError> {
+async fn create(cli: &mut CliContext<'_>, args: CreateArgs) -> Result<(), CliError> {
     let CreateArgs { user, ttl, roles, out, limits, format } = args;
     // Opens the file first: a token that cannot be written would be lost.
     let mut file = out.as_deref().map(new_file).transpose()?;
     let ttl_ms = Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
     let request = AccessTokenCreate { user, ttl_ms, roles, limits: limits.into_limits() };
-    let created = session.client.create_access_token(&request).await;
+    let created = cli.client.create_access_token(&request).await;
     let created = created.map_err(|error| {
         or_list(error, "`longshore access user ls` lists the users, and `longshore access role ls` the roles")
     })?;
@@ -94,11 +94,11 @@ async fn create(session: &mut CliContext<'_>, args: CreateArgs) -> Result<(), Cl
         (Some(file), Some(path)) => {
             writeln!(file, "{}", created.token).map_err(|error| unwritable(path, &error))?;
         }
-        _ => session.show(format.format, &created, |created, _| format!("{}\n", created.token))?,
+        _ => cli.show(format.format, &created, |created, _| format!("{}\n", created.token))?,
     }
     if format.format == Format::Table {
         let AccessTokenView { id, user, expires_in_ms, .. } = &created.info;
-        session.terminal.report(&format!(
+        cli.terminal.report(&format!(
             "note: the token {id} of {user} expires in {}, and is shown only here\n\
              To use it, set LONGSHORE_TOKEN, or send the header `Authorization: Bearer TOKEN`\n",
             output::span(*expires_in_ms)

@@ -77,45 +77,45 @@ pub(crate) struct GrantArgs {
     limits: LimitArgs,
 }
 
-pub(super) async fn user(session: &mut CliContext<'_>, command: UserCommand) -> Result<(), CliError> {
+pub(super) async fn user(cli: &mut CliContext<'_>, command: UserCommand) -> Result<(), CliError> {
     match command {
         UserCommand::Add(args) => {
             let AddArgs { name, uids, roles, limits } = args;
             let request = UserCreate { name, uids, roles, limits: limits.into_limits() };
-            let added = session.client.add_user(&request).await;
+            let added = cli.client.add_user(&request).await;
             let roles_hint = "`longshore access role ls` lists the roles";
-            show(session, &added.map_err(|error| or_list(error, roles_hint))?)
+            show(cli, &added.map_err(|error| or_list(error, roles_hint))?)
         }
         UserCommand::Ls(args) => {
-            let users = session.client.list_users().await?;
+            let users = cli.client.list_users().await?;
             if args.quiet {
                 let names: String = users.iter().map(|user| format!("{}\n", user.name)).collect();
-                return session.print(&names);
+                return cli.print(&names);
             }
-            session.show(args.format, &users, |users, colour| render_list(users, colour))
+            cli.show(args.format, &users, |users, colour| render_list(users, colour))
         }
         UserCommand::Rm { user } => {
-            let removed = session.client.remove_user(&user).await;
+            let removed = cli.client.remove_user(&user).await;
             let removed = removed.map_err(|error| or_list(error, USERS_HINT))?;
-            session.print(&format!("{} was removed; its tokens and certificates are invalid\n", removed.name))
+            cli.print(&format!("{} was removed; its tokens and certificates are invalid\n", removed.name))
         }
         UserCommand::Grant(args) => {
             let limits = args.limits.into_limits();
-            let granted = session.client.grant_role(&args.user, &args.role, &limits).await;
-            show(session, &granted.map_err(|error| or_list(error, BOTH_HINT))?)
+            let granted = cli.client.grant_role(&args.user, &args.role, &limits).await;
+            show(cli, &granted.map_err(|error| or_list(error, BOTH_HINT))?)
         }
         UserCommand::RevokeGrant { user, role } => {
-            let revoked = session.client.revoke_role(&user, &role).await;
-            show(session, &revoked.map_err(|error| or_list(error, USERS_HINT))?)
+            let revoked = cli.client.revoke_role(&user, &role).await;
+            show(cli, &revoked.map_err(|error| or_list(error, USERS_HINT))?)
         }
-        UserCommand::Roles(args) => role::list(session, args).await,
+        UserCommand::Roles(args) => role::list(cli, args).await,
     }
 }
 
 /// Prints a user after a change.
-fn show(session: &mut CliContext<'_>, user: &UserView) -> Result<(), CliError> {
+fn show(cli: &mut CliContext<'_>, user: &UserView) -> Result<(), CliError> {
     let roles = if user.grants.is_empty() { "no roles".to_owned() } else { grants_text(&user.grants) };
-    session.print(&format!("{}: {roles}\n", user.name))
+    cli.print(&format!("{}: {roles}\n", user.name))
 }
 
 fn render_list(users: &[UserView], colour: bool) -> String {

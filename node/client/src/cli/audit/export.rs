@@ -40,33 +40,33 @@ struct LinePosition {
     seq: u64,
 }
 
-pub(super) async fn export(session: &mut CliContext<'_>, args: ExportArgs) -> Result<(), CliError> {
+pub(super) async fn export(cli: &mut CliContext<'_>, args: ExportArgs) -> Result<(), CliError> {
     let ExportArgs { since, follow, format: ExportFormat::Jsonl } = args;
     let (since_ms, mut positions) = (since_ms(since), Positions::default());
     let (mut reconnection, mut has_ended) = (Reconnection::default(), false);
     loop {
         let after = (!positions.is_empty()).then(|| positions.to_string());
         let query = AuditExportQuery { since_ms, after, follow };
-        let mut lines = match session.client.export_events(&query).await {
+        let mut lines = match cli.client.export_events(&query).await {
             Ok(lines) => lines,
             Err(error) => {
                 has_ended = false;
-                reconnection.wait(session, Some(error)).await?;
+                reconnection.wait(cli, Some(error)).await?;
                 continue;
             }
         };
-        reconnection.restored(session);
+        reconnection.restored(cli);
         let mut is_empty = true;
         let error = loop {
             let next = tokio::select! {
                 biased;
-                () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+                () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
                 next = lines.next() => next,
             };
             match next {
                 Ok(Some(line)) => {
                     is_empty = false;
-                    session.print(&format!("{line}\n"))?;
+                    cli.print(&format!("{line}\n"))?;
                     if let Ok(LinePosition { group, seq }) = serde_json::from_str(&line) {
                         positions.0.insert(GroupId(group), seq);
                     }
@@ -81,7 +81,7 @@ pub(super) async fn export(session: &mut CliContext<'_>, args: ExportArgs) -> Re
             None if !follow => has_ended = true,
             error => {
                 has_ended = false;
-                reconnection.wait(session, error).await?;
+                reconnection.wait(cli, error).await?;
             }
         }
     }

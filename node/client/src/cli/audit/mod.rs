@@ -138,34 +138,32 @@ fn severity(event: &AuditEventView) -> Text {
     Text(event.severity.clone(), color)
 }
 
-pub(super) async fn audit(session: &mut CliContext<'_>, command: AuditCommand) -> Result<(), CliError> {
+pub(super) async fn audit(cli: &mut CliContext<'_>, command: AuditCommand) -> Result<(), CliError> {
     match command {
-        AuditCommand::Ls(args) => list(session, args).await,
-        AuditCommand::Tail(args) => tail::tail(session, args).await,
-        AuditCommand::Verify(args) => verify::verify(session, args).await,
-        AuditCommand::Export(args) => export::export(session, args).await,
+        AuditCommand::Ls(args) => list(cli, args).await,
+        AuditCommand::Tail(args) => tail::tail(cli, args).await,
+        AuditCommand::Verify(args) => verify::verify(cli, args).await,
+        AuditCommand::Export(args) => export::export(cli, args).await,
     }
 }
 
-async fn list(session: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
+async fn list(cli: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
     let LsArgs { filter, limit, list } = args;
-    let (events, has_more) = read(session, filter.query(), limit as usize).await?;
+    let (events, has_more) = read(cli, filter.query(), limit as usize).await?;
     if list.quiet {
         let ids: String = events.iter().map(|event| format!("{}\n", event.id)).collect();
-        return session.print(&ids);
+        return cli.print(&ids);
     }
-    session.show(list.format, &events, |events, colour| render(events, colour))?;
+    cli.show(list.format, &events, |events, colour| render(events, colour))?;
     if has_more && list.format == Format::Table {
-        session
-            .terminal
-            .report("note: there are older events; show more with --limit, or fewer with --since\n");
+        cli.terminal.report("note: there are older events; show more with --limit, or fewer with --since\n");
     }
     Ok(())
 }
 
 /// Reads pages until there are enough events. Returns whether there are more.
 async fn read(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut query: AuditQuery,
     limit: usize,
 ) -> Result<(Vec<AuditEventView>, bool), CliError> {
@@ -173,9 +171,9 @@ async fn read(
     let mut events: Vec<AuditEventView> = Vec::new();
     loop {
         query.limit = Some((limit - events.len()).min(PAGE_MAX) as u32);
-        let page = session.client.list_events(&query).await?;
+        let page = cli.client.list_events(&query).await?;
         for unread in &page.unread {
-            session.terminal.report(&format!("warning: {}\n", output::one_line(unread)));
+            cli.terminal.report(&format!("warning: {}\n", output::one_line(unread)));
         }
         events.extend(page.events);
         // An unread group stays in `next`, so this could repeat forever.

@@ -23,53 +23,53 @@ pub(crate) struct TailArgs {
     format: Format,
 }
 
-pub(super) async fn tail(session: &mut CliContext<'_>, args: TailArgs) -> Result<(), CliError> {
+pub(super) async fn tail(cli: &mut CliContext<'_>, args: TailArgs) -> Result<(), CliError> {
     let TailArgs { filter, format } = args;
     let is_limited = filter.since.is_none();
     let mut query = filter.query();
     // Where the watch begins must be known before the earlier events are read.
     let first = AuditQuery { limit: Some(1), ..AuditQuery::default() };
-    let latest = session.client.list_events(&first).await?.latest;
+    let latest = cli.client.list_events(&first).await?.latest;
     let mut positions: Positions = latest.parse().map_err(|error| CliError::new(Exit::Failed, error))?;
     let limit = if is_limited { EARLIER as usize } else { usize::MAX };
-    let (mut events, _) = read(session, query.clone(), limit).await?;
+    let (mut events, _) = read(cli, query.clone(), limit).await?;
     events.reverse();
     for event in events {
-        print(session, &mut positions, &event, format)?;
+        print(cli, &mut positions, &event, format)?;
     }
     // Groups without a position begin here, even after the connection was lost.
     query.since_ms.get_or_insert_with(longshore_core::Runtime::unix_time_ms);
     let mut reconnection = Reconnection::default();
     loop {
         let after = Some(positions.to_string());
-        let watch = session.client.watch_events(&AuditQuery { after, ..query.clone() }).await;
+        let watch = cli.client.watch_events(&AuditQuery { after, ..query.clone() }).await;
         let mut watch = match watch {
             Ok(watch) => watch,
             Err(error) => {
-                reconnection.wait(session, Some(error)).await?;
+                reconnection.wait(cli, Some(error)).await?;
                 continue;
             }
         };
-        reconnection.restored(session);
+        reconnection.restored(cli);
         let error = loop {
             let next = tokio::select! {
                 biased;
-                () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+                () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
                 next = watch.next() => next,
             };
             match next {
-                Ok(Some(event)) => print(session, &mut positions, &event, format)?,
+                Ok(Some(event)) => print(cli, &mut positions, &event, format)?,
                 Ok(None) => break None,
                 Err(error) => break Some(error),
             }
         };
-        reconnection.wait(session, error).await?;
+        reconnection.wait(cli, error).await?;
     }
 }
 
 /// Prints an event, unless it was printed before, and remembers its position.
 fn print(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     positions: &mut Positions,
     event: &AuditEventView,
     format: Format,
@@ -85,5 +85,5 @@ fn print(
             format!("{}  {:8}  {text}  ({})", local_time(event.at_ms), event.severity, event.id)
         }
     };
-    session.print(&format!("{line}\n"))
+    cli.print(&format!("{line}\n"))
 }

@@ -28,19 +28,19 @@ pub(crate) struct VerifyArgs {
     format: Format,
 }
 
-pub(super) async fn verify(session: &mut CliContext<'_>, args: VerifyArgs) -> Result<(), CliError> {
+pub(super) async fn verify(cli: &mut CliContext<'_>, args: VerifyArgs) -> Result<(), CliError> {
     if let Some(file) = args.file {
-        return verify_file(session, &file);
+        return verify_file(cli, &file);
     }
     let verified = tokio::select! {
         biased;
-        () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
-        verified = session.client.verify_events() => verified?,
+        () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+        verified = cli.client.verify_events() => verified?,
     };
     for unchecked in &verified.unchecked {
-        session.terminal.report(&format!("warning: not checked: {}\n", output::one_line(unchecked)));
+        cli.terminal.report(&format!("warning: not checked: {}\n", output::one_line(unchecked)));
     }
-    session.show(args.format, &verified, render)?;
+    cli.show(args.format, &verified, render)?;
     match verified.faults.len() {
         0 if verified.unconfirmed > 0 => Err(CliError::new(
             Exit::NoQuorum,
@@ -85,21 +85,21 @@ fn counted(events: u64, groups: usize) -> String {
     format!("{events} in {}", output::count(groups, "group"))
 }
 
-fn verify_file(session: &mut CliContext<'_>, path: &Path) -> Result<(), CliError> {
+fn verify_file(cli: &mut CliContext<'_>, path: &Path) -> Result<(), CliError> {
     let unreadable = |error: std::io::Error| {
         CliError::new(Exit::Failed, format!("cannot read {}: {error}", path.display()))
     };
     let (faults, verified) = match path.to_str() {
-        Some("-") => check(&mut session.terminal.stdin),
+        Some("-") => check(&mut cli.terminal.stdin),
         _ => File::open(path).and_then(check),
     }
     .map_err(unreadable)?;
     for fault in faults.iter().take(FAULTS_MAX) {
-        session.print(&format!("{}\n", output::one_line(fault)))?;
+        cli.print(&format!("{}\n", output::one_line(fault)))?;
     }
     match (faults.len(), verified) {
         (0, Some((events, groups))) => {
-            session.print(&format!("{} are complete and unchanged\n", counted(events, groups)))
+            cli.print(&format!("{} are complete and unchanged\n", counted(events, groups)))
         }
         (faults, _) => {
             let message = format!("the export is damaged: {} found", output::count(faults, "fault"));

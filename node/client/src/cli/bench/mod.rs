@@ -136,14 +136,14 @@ struct Load {
     tally: Mutex<Tally>,
 }
 
-pub(super) async fn bench(session: &mut CliContext<'_>, args: BenchArgs) -> Result<(), CliError> {
+pub(super) async fn bench(cli: &mut CliContext<'_>, args: BenchArgs) -> Result<(), CliError> {
     check_namespace(&args.namespace).map_err(|error| CliError::new(Exit::Usage, error.to_string()))?;
-    let nodes: Vec<Client> = session.clients().cloned().collect();
+    let nodes: Vec<Client> = cli.clients().cloned().collect();
     if !args.redis.is_empty() && args.redis.len() != nodes.len() {
         let message = format!("--redis needs one address for each of the {} of --host", nodes.len());
         return Err(CliError::new(Exit::Usage, message));
     }
-    let ring = session.client.ring().await?;
+    let ring = cli.client.ring().await?;
     let groups = GroupCount::new(ring.group_count);
     let groups = groups.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?;
     let leaders = Leaders::new(&ring, groups, &nodes).await;
@@ -153,7 +153,7 @@ pub(super) async fn bench(session: &mut CliContext<'_>, args: BenchArgs) -> Resu
         DistributionArg::Hot => Distribution::Hot,
     };
     let setup = Setup {
-        nodes: session.clients().map(Client::place).collect(),
+        nodes: cli.clients().map(Client::place).collect(),
         protocol: if args.redis.is_empty() { "http" } else { "redis" },
         clients: args.clients,
         value_bytes: args.value_size as u64,
@@ -164,11 +164,10 @@ pub(super) async fn bench(session: &mut CliContext<'_>, args: BenchArgs) -> Resu
     };
     let stop = CancellationToken::new();
     if args.fill {
-        session.terminal.report(&format!("writing {} keys\n", args.keys));
-        let work = run_clients(session, args.clients, |index, client| {
-            fill(args.clone(), index, client, stop.clone())
-        });
-        until_done(session, work, &stop).await?;
+        cli.terminal.report(&format!("writing {} keys\n", args.keys));
+        let work =
+            run_clients(cli, args.clients, |index, client| fill(args.clone(), index, client, stop.clone()));
+        until_done(cli, work, &stop).await?;
     }
     let clock = Instant::now();
     let load = Arc::new(Load {
@@ -182,10 +181,10 @@ pub(super) async fn bench(session: &mut CliContext<'_>, args: BenchArgs) -> Resu
         tally: Mutex::new(Tally::new()),
         args,
     });
-    let work = run_clients(session, load.args.clients, |index, _| drive(Arc::clone(&load), index));
+    let work = run_clients(cli, load.args.clients, |index, _| drive(Arc::clone(&load), index));
     let done = tokio::select! {
         biased;
-        done = until_done(session, work, &stop) => done,
+        done = until_done(cli, work, &stop) => done,
         () = load.leaders.follow(&load.nodes) => unreachable!("the leaders are followed without end"),
     };
     let interrupted = match done {
@@ -195,7 +194,7 @@ pub(super) async fn bench(session: &mut CliContext<'_>, args: BenchArgs) -> Resu
     };
     let measured = load.clock.elapsed().min(load.end).saturating_sub(load.begin);
     let report = Report::new(setup, measured, &load.tally.lock());
-    session.show(load.args.format, &report, stats::render)?;
+    cli.show(load.args.format, &report, stats::render)?;
     match (interrupted, report.operations) {
         (true, _) => Err(CliError::quiet(Exit::Interrupted)),
         (false, 0) => Err(CliError::new(Exit::Failed, "no operation succeeded")),
@@ -207,18 +206,18 @@ type Work = longshore_core::runtime::JoinHandle<Result<(), ClientError>>;
 
 /// Starts a task for each client, spread over the nodes.
 fn run_clients<F: Future<Output = Result<(), ClientError>> + Send + 'static>(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     clients: u32,
     work: impl Fn(u32, Client) -> F,
 ) -> Vec<Work> {
-    let nodes: Vec<Client> = session.clients().cloned().collect();
+    let nodes: Vec<Client> = cli.clients().cloned().collect();
     let of = |index: u32| nodes[index as usize % nodes.len()].clone();
     (0..clients).map(|index| Runtime::spawn(work(index, of(index)))).collect()
 }
 
 /// Waits for all clients. Ctrl-C ends them, as does the first error that a retry cannot fix.
 async fn until_done(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     work: Vec<Work>,
     stop: &CancellationToken,
 ) -> Result<(), CliError> {
@@ -227,7 +226,7 @@ async fn until_done(
     loop {
         let done = tokio::select! {
             biased;
-            () = &mut session.interrupt, if ended.is_ok() => {
+            () = &mut cli.interrupt, if ended.is_ok() => {
                 ended = Err(CliError::quiet(Exit::Interrupted));
                 stop.cancel();
                 continue;

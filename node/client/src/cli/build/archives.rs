@@ -160,7 +160,7 @@ pub(in crate::cli) fn write_archive(packed: Packed, input: std::process::ChildSt
 
 /// `sends`: otherwise it is only read. `limit`: the most bytes that the node takes.
 pub(in crate::cli) async fn archive(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     packed: Packed,
     limit: u64,
     sends: bool,
@@ -179,8 +179,8 @@ pub(in crate::cli) async fn archive(
     })
     .await?;
     let mut digest = measured.digest();
-    if sends && session.client.find_context(&digest).await?.is_none() {
-        digest = send(session, &folder, measured.bytes, measured.bytes < 1 << 20).await?.digest;
+    if sends && cli.client.find_context(&digest).await?.is_none() {
+        digest = send(cli, &folder, measured.bytes, measured.bytes < 1 << 20).await?.digest;
     }
     let needs_buildkit = dockerfile::needs(&folder.text).is_some();
     Ok(Archive {

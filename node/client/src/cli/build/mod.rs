@@ -88,12 +88,12 @@ fn failed(error: PackError) -> CliError {
     }
 }
 
-pub(super) async fn build(session: &mut CliContext<'_>, args: BuildArgs) -> Result<(), CliError> {
+pub(super) async fn build(cli: &mut CliContext<'_>, args: BuildArgs) -> Result<(), CliError> {
     let BuildArgs { path, tags, file, args, target, no_cache, pull, options, mut place, how } = args;
     if let Some(error) = tags.iter().find_map(|tag| tag.trim().parse::<ImageReference>().err()) {
         return Err(CliError::new(Exit::Usage, error.to_string()));
     }
-    let variables = &session.terminal.variables;
+    let variables = &cli.terminal.variables;
     let args: Vec<String> = args.iter().filter_map(|arg| with_value(arg, variables)).collect();
     let secrets = options.secrets.iter().map(|text| options::secret(text, variables));
     let secrets = secrets.collect::<Result<Vec<_>, _>>()?;
@@ -105,11 +105,11 @@ pub(super) async fn build(session: &mut CliContext<'_>, args: BuildArgs) -> Resu
     let folder = Arc::new(folder);
     if !folder.sockets.is_empty() {
         let names = folder.sockets.join(", ");
-        session.terminal.report(&format!("note: sockets are not sent: {names}\n"));
+        cli.terminal.report(&format!("note: sockets are not sent: {names}\n"));
     }
     let builder =
-        options::builder(session, &folder.dockerfile, &folder.text, !secrets.is_empty(), &mut place).await?;
-    let limit = session.client.list_contexts().await?.context_max_bytes;
+        options::builder(cli, &folder.dockerfile, &folder.text, !secrets.is_empty(), &mut place).await?;
+    let limit = cli.client.list_contexts().await?.context_max_bytes;
     check_size(&folder, folder.file_bytes(), limit)?;
     let measured = {
         let folder = Arc::clone(&folder);
@@ -121,9 +121,9 @@ pub(super) async fn build(session: &mut CliContext<'_>, args: BuildArgs) -> Resu
     };
     // Check again with the headers of the tar.
     check_size(&folder, measured.bytes, limit)?;
-    let context = match session.client.find_context(&measured.digest()).await? {
+    let context = match cli.client.find_context(&measured.digest()).await? {
         Some(known) => known,
-        None => send(session, &folder, measured.bytes, how.is_quiet()).await?,
+        None => send(cli, &folder, measured.bytes, how.is_quiet()).await?,
     };
     let request = BuildRequest {
         context: context.digest,
@@ -141,7 +141,7 @@ pub(super) async fn build(session: &mut CliContext<'_>, args: BuildArgs) -> Resu
         image_labels: options.image_labels,
     };
     let action = Action::Build(Box::new(request));
-    submit::submit_and_follow(session, action, StrategyArg::Local, place, how).await
+    submit::submit_and_follow(cli, action, StrategyArg::Local, place, how).await
 }
 
 /// `NAME=VALUE`, with the value from the environment if there is none. `None` if the environment
@@ -171,12 +171,12 @@ fn check_size(folder: &Folder, bytes: u64, limit: u64) -> Result<(), CliError> {
 
 /// Sends the folder while it is read.
 async fn send(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     folder: &Arc<Folder>,
     bytes: u64,
     is_quiet: bool,
 ) -> Result<ContextView, CliError> {
-    let bar = progress_bar(session, bytes, is_quiet);
+    let bar = progress_bar(cli, bytes, is_quiet);
     let (pieces, taken) = mpsc::channel(PIECES_MAX);
     let pack_error = Arc::new(Mutex::new(None));
     let packing = {
@@ -197,12 +197,12 @@ async fn send(
                 bar.inc(piece.as_ref().map_or(0, |piece| piece.len() as u64))
             })
     };
-    let sending = session.client.send_context(bytes, counted);
+    let sending = cli.client.send_context(bytes, counted);
     let sent = tokio::select! {
         biased;
-        () = &mut session.interrupt => {
+        () = &mut cli.interrupt => {
             bar.finish_and_clear();
-            session.terminal.report("Interrupted; nothing was submitted.\n");
+            cli.terminal.report("Interrupted; nothing was submitted.\n");
             return Err(CliError::quiet(Exit::Interrupted));
         }
         (sent, _) = futures_util::future::join(sending, packing) => sent,
@@ -212,7 +212,7 @@ async fn send(
     match (sent, pack_error) {
         (Ok(context), _) => {
             if !is_quiet {
-                session.terminal.report(&format!("sent the folder: {}\n", output::bytes(context.bytes)));
+                cli.terminal.report(&format!("sent the folder: {}\n", output::bytes(context.bytes)));
             }
             Ok(context)
         }
@@ -225,8 +225,8 @@ async fn send(
     }
 }
 
-fn progress_bar(session: &CliContext<'_>, bytes: u64, is_quiet: bool) -> ProgressBar {
-    let is_shown = session.terminal.stderr_is_terminal && !is_quiet;
+fn progress_bar(cli: &CliContext<'_>, bytes: u64, is_quiet: bool) -> ProgressBar {
+    let is_shown = cli.terminal.stderr_is_terminal && !is_quiet;
     let target = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let template = "sending the folder [{bar:24}] {bytes} of {total_bytes}";
     let style = ProgressStyle::with_template(template).expect("the template is well-formed");

@@ -100,13 +100,13 @@ fn read_secret(path: &Path) -> Result<Vec<u8>, CliError> {
 /// If no node can build it, or the classic builder was requested for a Dockerfile that needs
 /// BuildKit.
 pub(super) async fn builder(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     dockerfile: &str,
     text: &str,
     has_secrets: bool,
     place: &mut PlacementArgs,
 ) -> Result<Option<BuilderName>, CliError> {
-    let chosen = match session.terminal.variables.get(CHOICE).map(String::as_str) {
+    let chosen = match cli.terminal.variables.get(CHOICE).map(String::as_str) {
         Some("1" | "true") => Some(BuilderName::BuildKit),
         Some("0" | "false") => Some(BuilderName::Classic),
         _ => None,
@@ -121,7 +121,7 @@ pub(super) async fn builder(
         let error = CliError::new(Exit::Usage, format!("{what} needs BuildKit, but {CHOICE} turns it off"));
         return Err(error.hint(format!("unset {CHOICE}")));
     }
-    let mut nodes = session.client.list_nodes().await?.nodes;
+    let mut nodes = cli.client.list_nodes().await?.nodes;
     nodes.retain(|node| node.state == NodeState::Alive && place.admits(node));
     if nodes.is_empty() {
         // The node that gets the submission reports which nodes are missing.

@@ -55,14 +55,14 @@ fn failed(message: impl Into<String>) -> CliError {
     CliError::new(Exit::Failed, message)
 }
 
-pub(in crate::cli) async fn copy(session: &mut CliContext<'_>, args: CopyArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn copy(cli: &mut CliContext<'_>, args: CopyArgs) -> Result<(), CliError> {
     let on = args.on.as_deref();
     let (bytes, to) = match (in_container(&args.from), in_container(&args.to)) {
         (Some((container, path)), None) => {
-            (fetch(session, container, on, path, &args.to).await?, args.to.clone())
+            (fetch(cli, container, on, path, &args.to).await?, args.to.clone())
         }
         (None, Some((container, path))) => {
-            (send(session, &args.from, container, on, path).await?, args.to.clone())
+            (send(cli, &args.from, container, on, path).await?, args.to.clone())
         }
         (Some(_), Some(_)) => {
             return Err(CliError::new(Exit::Usage, "both paths are in containers")
@@ -74,7 +74,7 @@ pub(in crate::cli) async fn copy(session: &mut CliContext<'_>, args: CopyArgs) -
         }
     };
     if !args.quiet {
-        session.terminal.report(&format!("copied {} to {to}\n", output::bytes(bytes)));
+        cli.terminal.report(&format!("copied {} to {to}\n", output::bytes(bytes)));
     }
     Ok(())
 }
@@ -92,13 +92,13 @@ struct ArchiveStream {
 
 impl ArchiveStream {
     async fn begin(
-        session: &CliContext<'_>,
+        cli: &CliContext<'_>,
         container: &str,
         on: Option<&str>,
         path: &str,
     ) -> Result<Self, CliError> {
         let request = request(FilesView::Read { path: path.to_owned() }, on);
-        let watch = session.client.attach(container, &request, stream::empty()).await;
+        let watch = cli.client.attach(container, &request, stream::empty()).await;
         Ok(Self { watch: watch.map_err(streams::with_list_hint)?, bytes: 0 })
     }
 
@@ -125,16 +125,16 @@ impl ArchiveStream {
 
 /// Copies from a container. Returns the number of bytes.
 async fn fetch(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     container: &str,
     on: Option<&str>,
     path: &str,
     to: &str,
 ) -> Result<u64, CliError> {
-    let mut fetched = ArchiveStream::begin(session, container, on, path).await?;
+    let mut fetched = ArchiveStream::begin(cli, container, on, path).await?;
     if to == DASH {
         while let Some(piece) = fetched.next().await? {
-            session.terminal.print_bytes(&piece)?;
+            cli.terminal.print_bytes(&piece)?;
         }
         return Ok(fetched.bytes);
     }
@@ -182,14 +182,14 @@ enum PathKind {
 
 /// Follows links from a path in a container. Returns what is at the end, and its path.
 async fn follow(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     container: &str,
     on: Option<&str>,
     to: &str,
 ) -> Result<(PathKind, String), CliError> {
     let mut to = to.to_owned();
     for _ in 0..LINKS_MAX {
-        let mut there = ArchiveStream::begin(session, container, on, &to).await?;
+        let mut there = ArchiveStream::begin(cli, container, on, &to).await?;
         let Ok(Some(tar)) = there.next().await else { return Ok((PathKind::Nothing, to)) };
         match unpack::link_of(&tar) {
             Some(target) => to = resolve_link(&to, &target),
@@ -210,7 +210,7 @@ fn resolve_link(path: &str, target: &str) -> String {
 
 /// The folder in the container that receives the files, and the name of the first file in it.
 async fn place(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     container: &str,
     on: Option<&str>,
     from: &Path,
@@ -221,7 +221,7 @@ async fn place(
     let named = from.file_name().map(PathBuf::from);
     let own = named.or_else(|| from.canonicalize().ok()?.file_name().map(PathBuf::from));
     let own = if is_content { PathBuf::from(".") } else { own.unwrap_or_else(|| PathBuf::from(".")) };
-    let (there, to) = follow(session, container, on, to).await?;
+    let (there, to) = follow(cli, container, on, to).await?;
     let to = to.as_str();
     match there {
         PathKind::Folder => return Ok((to.to_owned(), own)),
@@ -246,7 +246,7 @@ async fn place(
 
 /// Copies to a container. Returns the number of bytes.
 async fn send(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     from: &str,
     container: &str,
     on: Option<&str>,
@@ -254,22 +254,21 @@ async fn send(
 ) -> Result<u64, CliError> {
     let (pieces, tar) = mpsc::channel(PIECES_MAX);
     let (folder, packed) = if from == DASH {
-        let mut input = std::mem::replace(&mut session.terminal.stdin, Box::new(io::empty()));
+        let mut input = std::mem::replace(&mut cli.terminal.stdin, Box::new(io::empty()));
         let copy = move || io::copy(&mut input, &mut ChunkWriter { pieces, bytes: 0 });
         (to.to_owned(), in_thread(copy))
     } else {
         let path = PathBuf::from(from);
         std::fs::symlink_metadata(&path)
             .map_err(|error| failed(format!("{from} cannot be read: {error}")))?;
-        let (folder, name) = place(session, container, on, &path, to).await?;
+        let (folder, name) = place(cli, container, on, &path, to).await?;
         (folder, in_thread(move || pack(&path, &name, ChunkWriter { pieces, bytes: 0 })))
     };
     let input = stream::unfold(tar, async |mut tar: mpsc::Receiver<Vec<u8>>| {
         Some((InputView::Data { data: BASE64.encode(&tar.recv().await?) }, tar))
     });
     let request = request(FilesView::Write { folder: folder.clone() }, on);
-    let mut watch =
-        session.client.attach(container, &request, input).await.map_err(streams::with_list_hint)?;
+    let mut watch = cli.client.attach(container, &request, input).await.map_err(streams::with_list_hint)?;
     loop {
         match watch.next().await? {
             Some(OutputView::Exit { code: 0 }) => break,

@@ -70,26 +70,26 @@ fn check_answered(all: &[ImageStatusView]) -> Result<(), CliError> {
     failed.map_or(Ok(()), |why| Err(CliError::new(Exit::Partial, printable(&why))))
 }
 
-pub(super) async fn outdated(session: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
-    let (project, format) = args.resolve(session).await?;
-    let all = session.client.project_images(&project).await?;
-    session.show(format, &all, |all, colour| images(all, colour))?;
+pub(super) async fn outdated(cli: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
+    let (project, format) = args.resolve(cli).await?;
+    let all = cli.client.project_images(&project).await?;
+    cli.show(format, &all, |all, colour| images(all, colour))?;
     check_answered(&all)
 }
 
-async fn revision_of(session: &CliContext<'_>, project: &str) -> Result<u64, CliError> {
-    Ok(find(session, project).await?.map_or(0, |view| view.revision))
+async fn revision_of(cli: &CliContext<'_>, project: &str) -> Result<u64, CliError> {
+    Ok(find(cli, project).await?.map_or(0, |view| view.revision))
 }
 
 /// Waits for the end of the deploy after `before`, if the fleet has begun one.
 async fn follow_next(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     view: &ActivityView,
     before: u64,
     format: Format,
 ) -> Result<(), CliError> {
     let Some(next) = view.deploys.last().filter(|it| it.revision > before) else {
-        return session
+        return cli
             .show(format, view, |view, _| history::automation(view) + "there is nothing new to deploy\n");
     };
     let point = next
@@ -105,23 +105,23 @@ async fn follow_next(
         notes,
         folders: Vec::new(),
     };
-    conclude(session, &begun, format, (false, false)).await
+    conclude(cli, &begun, format, (false, false)).await
 }
 
-pub(super) async fn update(session: &mut CliContext<'_>, mut args: UpdateArgs) -> Result<(), CliError> {
-    let project = take_project(session, &mut args.names).await?;
-    let (before, format) = (revision_of(session, &project).await?, args.format.format);
-    let all = session
+pub(super) async fn update(cli: &mut CliContext<'_>, mut args: UpdateArgs) -> Result<(), CliError> {
+    let project = take_project(cli, &mut args.names).await?;
+    let (before, format) = (revision_of(cli, &project).await?, args.format.format);
+    let all = cli
         .client
         .update_project(&project, &UpdateRequest { services: args.names, skips_point: args.no_point })
         .await?;
     if all.iter().all(|it| it.newer.is_none()) {
-        session.show(format, &all, |all, colour| images(all, colour) + "there is nothing new to deploy\n")?;
+        cli.show(format, &all, |all, colour| images(all, colour) + "there is nothing new to deploy\n")?;
         return check_answered(&all);
     }
-    session.terminal.report(&images(&all, session.terminal.stderr_colour));
+    cli.terminal.report(&images(&all, cli.terminal.stderr_colour));
     let view = loop {
-        let view = activity_again(session, &project, "update").await?;
+        let view = activity_again(cli, &project, "update").await?;
         if !view.updating {
             break view;
         }
@@ -130,15 +130,12 @@ pub(super) async fn update(session: &mut CliContext<'_>, mut args: UpdateArgs) -
         Some(why) => {
             Err(CliError::new(Exit::Failed, printable(&format!("{project} was not updated: {why}"))))
         }
-        None => follow_next(session, &view, before, format).await.and(check_answered(&all)),
+        None => follow_next(cli, &view, before, format).await.and(check_answered(&all)),
     }
 }
 
 /// Waits until the fleet has looked at the repository.
-async fn until_looked(
-    session: &mut CliContext<'_>,
-    mut view: ActivityView,
-) -> Result<ActivityView, CliError> {
+async fn until_looked(cli: &mut CliContext<'_>, mut view: ActivityView) -> Result<ActivityView, CliError> {
     while view.git.as_ref().is_some_and(|git| git.looking) {
         if let Some(why) = &view.automation_waits {
             return Err(CliError::new(
@@ -146,7 +143,7 @@ async fn until_looked(
                 printable(&format!("automatic deploys of {} wait: {why}", view.project)),
             ));
         }
-        view = activity_again(session, &view.project, "look at the repository").await?;
+        view = activity_again(cli, &view.project, "look at the repository").await?;
     }
     match view.git.as_ref().and_then(|git| git.error.as_ref()) {
         Some(why) => Err(CliError::new(
@@ -157,7 +154,7 @@ async fn until_looked(
     }
 }
 
-pub(super) async fn follow(session: &mut CliContext<'_>, args: FollowArgs) -> Result<(), CliError> {
+pub(super) async fn follow(cli: &mut CliContext<'_>, args: FollowArgs) -> Result<(), CliError> {
     let FollowArgs { url, branch, files, project, profiles, key_secret, env_secret, take_over, format } =
         args;
     let folder = files.first().and_then(|file| longshore_compose::project_name(file.rsplit('/').nth(1)?));
@@ -167,39 +164,37 @@ pub(super) async fn follow(session: &mut CliContext<'_>, args: FollowArgs) -> Re
     let project = project.ok_or_else(|| {
         CliError::new(Exit::Usage, "the URL gives the project no name").hint("pass --project NAME")
     })?;
-    let (before, followed) =
-        (revision_of(session, &project).await?, session.client.project_activity(&project).await);
+    let (before, followed) = (revision_of(cli, &project).await?, cli.client.project_activity(&project).await);
     let request =
         FollowRequest { url, branch, files, profiles, overrides_name, key_secret, env_secret, take_over };
-    let view = session.client.follow_source(&project, &request).await?;
-    session.terminal.report("warning: anyone who can push to this branch can run anything on the hosts\n");
-    match until_looked(session, view).await {
-        Ok(view) => follow_next(session, &view, before, format.format).await,
+    let view = cli.client.follow_source(&project, &request).await?;
+    cli.terminal.report("warning: anyone who can push to this branch can run anything on the hosts\n");
+    match until_looked(cli, view).await {
+        Ok(view) => follow_next(cli, &view, before, format.format).await,
         Err(error) if error.exit == Exit::Failed && !followed.is_ok_and(|it| it.git.is_some()) => {
-            session.client.unfollow_source(&project).await?;
+            cli.client.unfollow_source(&project).await?;
             Err(error.hint("nothing is followed; correct that, and run this command again"))
         }
         Err(error) => Err(error),
     }
 }
 
-pub(super) async fn sync(session: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
-    let (project, format) = args.resolve(session).await?;
-    let (before, view) = (revision_of(session, &project).await?, session.client.sync_source(&project).await?);
-    let view = until_looked(session, view).await?;
-    follow_next(session, &view, before, format).await
+pub(super) async fn sync(cli: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
+    let (project, format) = args.resolve(cli).await?;
+    let (before, view) = (revision_of(cli, &project).await?, cli.client.sync_source(&project).await?);
+    let view = until_looked(cli, view).await?;
+    follow_next(cli, &view, before, format).await
 }
 
-pub(super) async fn resume(session: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
-    let (project, format) = args.resolve(session).await?;
-    let (before, view) =
-        (revision_of(session, &project).await?, session.client.resume_project(&project).await?);
-    let view = until_looked(session, view).await?;
-    follow_next(session, &view, before, format).await
+pub(super) async fn resume(cli: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
+    let (project, format) = args.resolve(cli).await?;
+    let (before, view) = (revision_of(cli, &project).await?, cli.client.resume_project(&project).await?);
+    let view = until_looked(cli, view).await?;
+    follow_next(cli, &view, before, format).await
 }
 
-pub(super) async fn unfollow(session: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
-    let (project, format) = args.resolve(session).await?;
-    let view = session.client.unfollow_source(&project).await?;
-    session.show(format, &view, |_, _| format!("{project} follows no repository; what runs stays\n"))
+pub(super) async fn unfollow(cli: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
+    let (project, format) = args.resolve(cli).await?;
+    let view = cli.client.unfollow_source(&project).await?;
+    cli.show(format, &view, |_, _| format!("{project} follows no repository; what runs stays\n"))
 }

@@ -69,7 +69,7 @@ impl<'a> Builds<'a> {
 
     pub(super) async fn add(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         service: &compose::Service,
         request: &mut ServiceRequest,
@@ -87,7 +87,7 @@ impl<'a> Builds<'a> {
                 && is_pulled(service);
             // A server often has the compose file without the source.
             if !pull_first || builder.build.repository.is_some() || builder.build.context.exists() {
-                request.earlier_builds = self.plan(session, packer, builder).await?;
+                request.earlier_builds = self.plan(cli, packer, builder).await?;
                 request.build = request.earlier_builds.pop().map(|it| ServiceBuild { pull_first, ..it });
             } else {
                 let folder = builder.build.context.display();
@@ -102,7 +102,7 @@ impl<'a> Builds<'a> {
             let (mut image, rest) = (source.to_owned(), rest.to_owned());
             let named = || self.builders().find(|it| it.name == image && it.service.image.is_none());
             if let Some(builder) = self.builders().find(|it| self.makes(*it, &image)).or_else(named) {
-                add_new(&mut request.earlier_builds, self.plan(session, packer, builder).await?);
+                add_new(&mut request.earlier_builds, self.plan(cli, packer, builder).await?);
                 if !self.makes(builder, &image) {
                     image = self.image_of(builder);
                 }
@@ -115,7 +115,7 @@ impl<'a> Builds<'a> {
 
     async fn plan(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         builder: Builder<'a>,
     ) -> Result<Vec<ServiceBuild>, CliError> {
@@ -128,9 +128,9 @@ impl<'a> Builds<'a> {
             return Err(error.hint("change one `FROM`, or one entry of `additional_contexts`"));
         }
         self.chain.push(builder.name);
-        let (mut all, images) = self.plan_contexts(session, packer, builder).await?;
-        let build = self.clones.localize(session, builder.build).await?;
-        let mut own = self.request(session, packer, &build, images).await?;
+        let (mut all, images) = self.plan_contexts(cli, packer, builder).await?;
+        let build = self.clones.localize(cli, builder.build).await?;
+        let mut own = self.request(cli, packer, &build, images).await?;
         own.build.tags = builder.service.image.iter().chain(&builder.build.tags).cloned().collect();
         (own.name, own.force) =
             (Some(self.image_of(builder)), self.is_forced || builder.service.always_builds);
@@ -140,7 +140,7 @@ impl<'a> Builds<'a> {
                 continue;
             }
             match self.builders().find(|other| self.makes(*other, &base)) {
-                Some(other) => add_new(&mut all, Box::pin(self.plan(session, packer, other)).await?),
+                Some(other) => add_new(&mut all, Box::pin(self.plan(cli, packer, other)).await?),
                 None => own.bases.push(base),
             }
         }
@@ -158,7 +158,7 @@ impl<'a> Builds<'a> {
     /// The builds that make images of further folders, and the image for each further context.
     async fn plan_contexts(
         &self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         builder: Builder<'a>,
     ) -> Result<(Vec<ServiceBuild>, BTreeMap<String, String>), CliError> {
@@ -181,7 +181,7 @@ impl<'a> Builds<'a> {
                         self.project.usual_image(builder.name),
                         builds.len() + 1
                     ));
-                    let request = self.request(session, packer, &build, BTreeMap::new()).await?;
+                    let request = self.request(cli, packer, &build, BTreeMap::new()).await?;
                     builds.push(ServiceBuild { name: name.clone(), ..request });
                     name
                 }
@@ -194,7 +194,7 @@ impl<'a> Builds<'a> {
     /// Sends the context. The result has no names, and all images that it reads as its bases.
     async fn request(
         &self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         build: &Build,
         images: BTreeMap<String, String>,
@@ -215,7 +215,7 @@ impl<'a> Builds<'a> {
             build.dockerfile.clone(),
             Replacements { images, arguments },
         );
-        let archive = packer.pack(session, packed).await?;
+        let archive = packer.pack(cli, packed).await?;
         let request = BuildRequest {
             dockerfile: archive.dockerfile,
             args: pairs(&build.args),

@@ -49,16 +49,16 @@ impl Clones {
     /// The same build, with paths of this machine.
     pub(super) async fn localize(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         build: &Build,
     ) -> Result<Build, CliError> {
         let Some(repository) = &build.repository else { return Ok(build.clone()) };
         let name = printable(&format!("{}#{}", remote_name(&repository.url), repository.reference));
         if !self.0.contains_key(repository) {
-            session.terminal.report(&format!("fetching {name}\n"));
+            cli.terminal.report(&format!("fetching {name}\n"));
             let fetched = tokio::select! {
                 biased;
-                () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+                () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
                 fetched = fetch(repository) => fetched,
             };
             let folder = fetched.map_err(|why| {

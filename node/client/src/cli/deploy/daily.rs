@@ -111,47 +111,47 @@ pub(super) enum Change {
 }
 
 impl ProjectArgs {
-    pub(super) async fn resolve(self, session: &mut CliContext<'_>) -> Result<(String, Format), CliError> {
-        Ok((project_or_own(session, self.project).await?, self.format.format))
+    pub(super) async fn resolve(self, cli: &mut CliContext<'_>) -> Result<(String, Format), CliError> {
+        Ok((project_or_own(cli, self.project).await?, self.format.format))
     }
 }
 
 impl ProjectVerb {
-    pub(in crate::cli) async fn run(self, session: &mut CliContext<'_>) -> Result<(), CliError> {
+    pub(in crate::cli) async fn run(self, cli: &mut CliContext<'_>) -> Result<(), CliError> {
         match self {
-            Self::History(args) => history::show(session, args, history::deploys).await,
-            Self::Jobs(args) => history::show(session, args, history::jobs).await,
-            Self::Rollback(args) => roll_back(session, args).await,
-            Self::Outdated(args) => automation::outdated(session, args).await,
-            Self::Update(args) => automation::update(session, args).await,
-            Self::Follow(args) => automation::follow(session, args).await,
-            Self::Sync(args) => automation::sync(session, args).await,
-            Self::Unfollow(args) => automation::unfollow(session, args).await,
-            Self::Resume(args) => automation::resume(session, args).await,
+            Self::History(args) => history::show(cli, args, history::deploys).await,
+            Self::Jobs(args) => history::show(cli, args, history::jobs).await,
+            Self::Rollback(args) => roll_back(cli, args).await,
+            Self::Outdated(args) => automation::outdated(cli, args).await,
+            Self::Update(args) => automation::update(cli, args).await,
+            Self::Follow(args) => automation::follow(cli, args).await,
+            Self::Sync(args) => automation::sync(cli, args).await,
+            Self::Unfollow(args) => automation::unfollow(cli, args).await,
+            Self::Resume(args) => automation::resume(cli, args).await,
         }
     }
 }
 
-async fn roll_back(session: &mut CliContext<'_>, mut args: RollbackArgs) -> Result<(), CliError> {
+async fn roll_back(cli: &mut CliContext<'_>, mut args: RollbackArgs) -> Result<(), CliError> {
     let to = args.deploy.or_else(|| args.project.take_if(|word| word.parse::<u64>().is_ok())?.parse().ok());
-    let project = project_or_own(session, args.project).await?;
+    let project = project_or_own(cli, args.project).await?;
     let mut data_notes = DataNotes::new(args.yes);
-    let mut begun = data_notes.roll_back(session, &project, &RollbackRequest { to }).await?;
+    let mut begun = data_notes.roll_back(cli, &project, &RollbackRequest { to }).await?;
     data_notes.remove_printed(&mut begun, args.format.format, args.detach);
-    conclude(session, &begun, args.format.format, (false, args.detach)).await
+    conclude(cli, &begun, args.format.format, (false, args.detach)).await
 }
 
 impl ChangeArgs {
-    pub(super) async fn run(mut self, session: &mut CliContext<'_>, change: Change) -> Result<(), CliError> {
-        let project = take_project(session, &mut self.names).await?;
-        change.run(session, (project, self.names), self.format.format, self.detach).await
+    pub(super) async fn run(mut self, cli: &mut CliContext<'_>, change: Change) -> Result<(), CliError> {
+        let project = take_project(cli, &mut self.names).await?;
+        change.run(cli, (project, self.names), self.format.format, self.detach).await
     }
 }
 
 impl Change {
     pub(super) async fn run(
         self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         (project, services): (String, Vec<String>),
         format: Format,
         detach: bool,
@@ -159,19 +159,19 @@ impl Change {
         let choice = ServiceChoice { services };
         let (mut view, what) = match self {
             Self::Restart => {
-                let begun = session.client.restart_project(&project, &choice).await?;
-                return conclude(session, &begun, format, (false, detach)).await;
+                let begun = cli.client.restart_project(&project, &choice).await?;
+                return conclude(cli, &begun, format, (false, detach)).await;
             }
-            Self::Stop => (session.client.stop_project(&project, &choice).await?, "stop"),
-            Self::Start => (session.client.start_project(&project, &choice).await?, "start"),
+            Self::Stop => (cli.client.stop_project(&project, &choice).await?, "stop"),
+            Self::Start => (cli.client.start_project(&project, &choice).await?, "start"),
         };
         let lags = |it: &ServiceView| {
             (choice.services.is_empty() || choice.services.contains(&it.name)) && !self.is_done(it)
         };
         if !detach {
-            view = follow::until_none_lags(session, view, what, lags).await?;
+            view = follow::until_none_lags(cli, view, what, lags).await?;
         }
-        session.show(format, &view, show::readiness)?;
+        cli.show(format, &view, show::readiness)?;
         match view.services.iter().find(|it| !detach && lags(it)) {
             None => Ok(()),
             Some(service) => {

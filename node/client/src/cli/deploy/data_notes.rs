@@ -32,39 +32,39 @@ impl DataNotes {
     }
 
     /// Prints the notes that are new to the user, and asks on a terminal.
-    fn confirm(&mut self, session: &mut CliContext<'_>, mut notes: Vec<String>) -> Result<(), CliError> {
+    fn confirm(&mut self, cli: &mut CliContext<'_>, mut notes: Vec<String>) -> Result<(), CliError> {
         notes.retain(|note| !self.accepted.contains(note));
         if notes.is_empty() {
             return Ok(());
         }
         for note in &notes {
-            session.terminal.report(&format!("note: {}\n", printable(note)));
+            cli.terminal.report(&format!("note: {}\n", printable(note)));
         }
-        session.terminal.confirm("Deploy with this change of data?", self.yes)?;
+        cli.terminal.confirm("Deploy with this change of data?", self.yes)?;
         self.accepted.extend(notes);
         Ok(())
     }
 
     /// A script's `up` must not fail for a point that it has not asked for. The newer image may be
     /// what mends the project.
-    fn go_on_without_a_point(&self, session: &mut CliContext<'_>, why: &str) -> Result<(), CliError> {
-        session.terminal.report(&format!("warning: there is no recovery point: {}\n", printable(why)));
-        session.terminal.confirm("Deploy without it?", self.yes)
+    fn go_on_without_a_point(&self, cli: &mut CliContext<'_>, why: &str) -> Result<(), CliError> {
+        cli.terminal.report(&format!("warning: there is no recovery point: {}\n", printable(why)));
+        cli.terminal.confirm("Deploy without it?", self.yes)
     }
 
     /// Makes a dry run, for a deploy that may change folders before it begins.
     pub(super) async fn rehearse(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         project: &str,
         request: &DeployRequest,
     ) -> Result<DeployView, CliError> {
         let dry = DeployRequest { dry_run: true, ..request.clone() };
-        let Some(attempt) = if_supported(session.client.attempt_deploy(project, &dry).await)? else {
-            return Ok(session.client.deploy(project, &dry).await?);
+        let Some(attempt) = if_supported(cli.client.attempt_deploy(project, &dry).await)? else {
+            return Ok(cli.client.deploy(project, &dry).await?);
         };
         if !request.dry_run {
-            self.confirm(session, attempt.data_notes)?;
+            self.confirm(cli, attempt.data_notes)?;
         }
         Ok(attempt.deploy)
     }
@@ -72,28 +72,27 @@ impl DataNotes {
     /// Orders the deploy again after each thing that it has stopped for.
     pub(super) async fn deploy(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         project: &str,
         mut order: DeployOrder,
     ) -> Result<DeployView, CliError> {
         order.stops_at_data_notes = true;
         loop {
-            let Some(attempt) = if_supported(session.client.order_deploy(project, &order).await)? else {
-                return self.deploy_on_older_node(session, project, &order).await;
+            let Some(attempt) = if_supported(cli.client.order_deploy(project, &order).await)? else {
+                return self.deploy_on_older_node(cli, project, &order).await;
             };
             if let Some(job) = &attempt.point_job {
-                session
-                    .terminal
+                cli.terminal
                     .report("a service with data gets a newer image, so a recovery point comes first\n");
-                if let Some(why) = error_of_job(session, project, job).await? {
-                    self.go_on_without_a_point(session, &why)?;
+                if let Some(why) = error_of_job(cli, project, job).await? {
+                    self.go_on_without_a_point(cli, &why)?;
                 }
                 order.point_first = false;
             } else if let Some(why) = &attempt.point_error {
-                self.go_on_without_a_point(session, why)?;
+                self.go_on_without_a_point(cli, why)?;
                 order.point_first = false;
             } else if order.stops_at_data_notes && !order.request.dry_run && !attempt.data_notes.is_empty() {
-                self.confirm(session, attempt.data_notes)?;
+                self.confirm(cli, attempt.data_notes)?;
                 order.stops_at_data_notes = false;
             } else {
                 return Ok(attempt.deploy);
@@ -103,38 +102,38 @@ impl DataNotes {
 
     async fn deploy_on_older_node(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         project: &str,
         DeployOrder { request, routes, .. }: &DeployOrder,
     ) -> Result<DeployView, CliError> {
         if let Some(service) = routes.keys().next() {
             // The plain request tells what was not found, unless that is the endpoint.
-            session.client.deploy(project, &DeployRequest { dry_run: true, ..request.clone() }).await?;
+            cli.client.deploy(project, &DeployRequest { dry_run: true, ..request.clone() }).await?;
             let error = CliError::new(Exit::Failed, format!("the routes of {service} need release 0.28.0"));
             return Err(error.hint("upgrade the fleet; `longshore node ls` shows its versions"));
         }
-        if let Some(attempt) = if_supported(session.client.attempt_deploy(project, request).await)? {
+        if let Some(attempt) = if_supported(cli.client.attempt_deploy(project, request).await)? {
             if request.dry_run || attempt.data_notes.is_empty() {
                 return Ok(attempt.deploy);
             }
-            self.confirm(session, attempt.data_notes)?;
+            self.confirm(cli, attempt.data_notes)?;
         }
-        Ok(session.client.deploy(project, request).await?)
+        Ok(cli.client.deploy(project, request).await?)
     }
 
     pub(super) async fn roll_back(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         project: &str,
         request: &RollbackRequest,
     ) -> Result<DeployView, CliError> {
-        if let Some(attempt) = if_supported(session.client.attempt_rollback(project, request).await)? {
+        if let Some(attempt) = if_supported(cli.client.attempt_rollback(project, request).await)? {
             if attempt.data_notes.is_empty() {
                 return Ok(attempt.deploy);
             }
-            self.confirm(session, attempt.data_notes)?;
+            self.confirm(cli, attempt.data_notes)?;
         }
-        Ok(session.client.roll_back(project, request).await?)
+        Ok(cli.client.roll_back(project, request).await?)
     }
 
     /// Keeps the notes from being printed twice. The JSON of a detached deploy still has them all.

@@ -123,11 +123,8 @@ pub(super) struct UserFolder<'a> {
 
 impl UserFolder<'_> {
     /// `None`: the containers have never used it in place, or still do.
-    pub(super) async fn view(
-        &self,
-        session: &CliContext<'_>,
-    ) -> Result<Option<DetachedFolderView>, ClientError> {
-        match session.client.compare_folder(self.project, &self.query).await {
+    pub(super) async fn view(&self, cli: &CliContext<'_>) -> Result<Option<DetachedFolderView>, ClientError> {
+        match cli.client.compare_folder(self.project, &self.query).await {
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
             view => view.map(Some),
         }
@@ -153,7 +150,7 @@ impl UserFolder<'_> {
     }
 
     /// The written files, and what has arrived that the project's host lacks.
-    async fn news(&self, session: &CliContext<'_>, after_ms: u64) -> Result<Entries, CliError> {
+    async fn news(&self, cli: &CliContext<'_>, after_ms: u64) -> Result<Entries, CliError> {
         let changed = self.scan(vec![PathBuf::new()], after_ms).await?;
         let arrived =
             Vec::from_iter(changed.arrived.keys().filter_map(|path| path.to_str()).map(str::to_owned));
@@ -161,7 +158,7 @@ impl UserFolder<'_> {
         for some in arrived.chunks(SUBFOLDERS_AT_ONCE) {
             let mut query = self.query.clone();
             query.subfolders = some.to_vec();
-            let view = session.client.compare_folder(self.project, &query).await?;
+            let view = cli.client.compare_folder(self.project, &query).await?;
             missing.extend(some.iter().filter(|path| view.missing.contains(path)).map(PathBuf::from));
         }
         // The files in a subfolder that was moved here keep all their times.
@@ -173,11 +170,11 @@ impl UserFolder<'_> {
     /// are not among the `news`. Their times cannot tell the user's edits from discarded data.
     async fn warn_of_newer_files(
         &self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         point_ms: u64,
         news: &Entries,
     ) -> Result<(), CliError> {
-        let mut newer = self.news(session, point_ms).await?;
+        let mut newer = self.news(cli, point_ms).await?;
         newer.retain(|path, size| size.is_some() && !news.contains_key(path));
         if newer.is_empty() {
             return Ok(());
@@ -189,7 +186,7 @@ impl UserFolder<'_> {
             let find = format!("find {:?} -newerct @{}", self.local, point_ms / 1_000);
             names += &format!(" and {} more, which `{find}` lists", newer.len() - NAMED_MAX);
         }
-        session.terminal.report(&format!(
+        cli.terminal.report(&format!(
             "warning: the project's copy of {} is from {}, and lacks the later changes of {names}; \
              touch the files that you have edited, and deploy again\n",
             written_path(&self.query.path),
@@ -202,7 +199,7 @@ impl UserFolder<'_> {
     /// the host only looks for conflicts.
     async fn send(
         &self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         paths: Vec<PathBuf>,
         limit: u64,
         scanned_ms: u64,
@@ -210,7 +207,7 @@ impl UserFolder<'_> {
     ) -> Result<(), CliError> {
         let mut digest = None;
         if !paths.is_empty() {
-            digest = match archive(session, Packed::Selected(self.local.clone(), paths), limit, true).await {
+            digest = match archive(cli, Packed::Selected(self.local.clone(), paths), limit, true).await {
                 Ok(archive) => Some(archive.digest),
                 Err(error) if error.exit == Exit::Interrupted || error.request_id.is_some() => {
                     return Err(error);
@@ -218,7 +215,7 @@ impl UserFolder<'_> {
                 Err(error) => return Err(self.unsendable(error.message)),
             };
         }
-        let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
+        let client = cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
         let mut files = FolderFiles::new(self.query.clone(), digest, scanned_ms);
         files.dry_run = dry_run;
         client.update_folder(self.project, &files).await?;
@@ -228,7 +225,7 @@ impl UserFolder<'_> {
     /// Returns a note for the user. `limit`: the most bytes that the node takes.
     pub(super) async fn send_changes(
         self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         view: &DetachedFolderView,
         limit: u64,
         dry_run: bool,
@@ -236,7 +233,7 @@ impl UserFolder<'_> {
         let written = written_path(&self.query.path);
         let scanned_ms = Runtime::unix_time_ms().saturating_sub(TICK_MS);
         let Some(after_ms) = view.updated_at_ms.filter(|ms| !self.is_newer_than(*ms)) else {
-            self.send(session, Vec::new(), limit, scanned_ms, dry_run).await?;
+            self.send(cli, Vec::new(), limit, scanned_ms, dry_run).await?;
             return Ok(format!(
                 "nothing of {written} is sent, since your changes cannot be told from old data; \
                  later deploys send the files that you change or touch from now on"
@@ -244,22 +241,22 @@ impl UserFolder<'_> {
         };
 
         let fits = |size: Option<u64>| size.unwrap_or(0) + ENTRY_BYTES <= limit;
-        let news = self.news(session, after_ms).await?;
+        let news = self.news(cli, after_ms).await?;
         if let Some(point_ms) = view.restored_to_ms {
-            self.warn_of_newer_files(session, point_ms, &news).await?;
+            self.warn_of_newer_files(cli, point_ms, &news).await?;
         }
         let (news, too_large): (Entries, Entries) = news.into_iter().partition(|(_, size)| fits(*size));
         for path in too_large.keys() {
-            session.terminal.report(&format!(
+            cli.terminal.report(&format!(
                 "warning: {path:?} of {written} is not sent, since it exceeds limits.build_context; use `longshore cp`\n"
             ));
         }
         let sent = count(news.values().flatten().count(), "changed file");
         if !news.is_empty() || view.restored_to_ms.is_some() {
             for batch in batches(news, limit) {
-                self.send(session, batch, limit, after_ms, dry_run).await?;
+                self.send(cli, batch, limit, after_ms, dry_run).await?;
             }
-            self.send(session, Vec::new(), limit, scanned_ms, dry_run).await?;
+            self.send(cli, Vec::new(), limit, scanned_ms, dry_run).await?;
         }
         Ok(format!(
             "the containers use a copy of {written}; it gets {sent}, and no deletions; \

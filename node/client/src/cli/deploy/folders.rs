@@ -133,7 +133,7 @@ impl Writable {
     /// Sends what the host needs of it. Returns a note.
     async fn pack(
         &self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         (folder, plan): (&mut DeployFolder, &FolderPlan),
         (limit, sends): (u64, bool),
     ) -> Result<Option<String>, CliError> {
@@ -151,7 +151,7 @@ impl Writable {
         }
         let is_enough_here = plan.in_place && !folder.is_file;
         let limit = if is_enough_here { limit.min(IN_PLACE_BYTES_MAX) } else { limit };
-        match archive(session, Packed::Mounted(self.local.clone(), Vec::new()), limit, sends).await {
+        match archive(cli, Packed::Mounted(self.local.clone(), Vec::new()), limit, sends).await {
             Ok(sent) => folder.archive = Some(sent.digest),
             Err(error) if plan.in_place && error.exit != Exit::Interrupted && error.request_id.is_none() => {
                 folder.is_data = true;
@@ -179,7 +179,7 @@ impl Writable {
 /// Adds the writable folders to a request. Asks the node first what it needs: a folder on the
 /// project's own host may be far too large to read. Returns notes for the user.
 pub(super) async fn add(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     (project, known): (&Project, Option<&ProjectView>),
     request: &mut DeployRequest,
     detached: Detached,
@@ -200,8 +200,8 @@ pub(super) async fn add(
     };
     request.folders.splice(..0, all.iter().map(described));
     request.checkout = Checkout::of(&project.folder);
-    let tried = data_notes.rehearse(session, &project.name, request).await?;
-    let (limit, mut notes) = (session.client.list_contexts().await?.context_max_bytes, Vec::new());
+    let tried = data_notes.rehearse(cli, &project.name, request).await?;
+    let (limit, mut notes) = (cli.client.list_contexts().await?.context_max_bytes, Vec::new());
     for (writable, folder) in all.iter().zip(&mut request.folders) {
         let Some(plan) = tried.folders.iter().find(|plan| plan.path == folder.path) else { continue };
         let may_be_detached = !plan.takes_files && !plan.in_place && !writable.is_data;
@@ -209,8 +209,8 @@ pub(super) async fn add(
             let query =
                 FolderQuery::new(folder.path.clone(), request.origin.clone(), request.checkout.clone());
             let own = UserFolder { project: &project.name, local: PathBuf::from(&folder.local), query };
-            if let Some(view) = own.view(session).await? {
-                let mut note = Box::pin(own.send_changes(session, &view, limit, request.dry_run)).await?;
+            if let Some(view) = own.view(cli).await? {
+                let mut note = Box::pin(own.send_changes(cli, &view, limit, request.dry_run)).await?;
                 if view.can_return && !folder.is_file {
                     note += "; with --in-place, the data returns to your folder";
                 }
@@ -218,7 +218,7 @@ pub(super) async fn add(
                 continue;
             }
         }
-        notes.extend(writable.pack(session, (folder, plan), (limit, !request.dry_run)).await?);
+        notes.extend(writable.pack(cli, (folder, plan), (limit, !request.dry_run)).await?);
     }
     Ok(notes)
 }

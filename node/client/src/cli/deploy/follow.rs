@@ -28,33 +28,33 @@ const HEALTH_HINT: &str = "if the service only starts slowly, give its `healthch
 
 /// The project after a moment. `None`: it is gone.
 pub(super) async fn look_again(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     what: &str,
 ) -> Result<Option<ProjectView>, CliError> {
-    ask_again(session, (name, what), async |session| find(session, name).await).await
+    ask_again(cli, (name, what), async |cli| find(cli, name).await).await
 }
 
 /// Its activity after a moment.
 pub(super) async fn activity_again(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     what: &str,
 ) -> Result<ActivityView, CliError> {
-    ask_again(session, (name, what), async |session| session.client.project_activity(name).await).await
+    ask_again(cli, (name, what), async |cli| cli.client.project_activity(name).await).await
 }
 
 async fn ask_again<T>(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     (name, what): (&str, &str),
     ask: impl AsyncFn(&CliContext<'_>) -> Result<T, ClientError>,
 ) -> Result<T, CliError> {
     let (begun, goes_on) = (Instant::now(), format!("the {what} goes on; see `longshore ls {name}`"));
-    let mut interrupt = std::mem::replace(&mut session.interrupt, Box::pin(std::future::pending()));
+    let mut interrupt = std::mem::replace(&mut cli.interrupt, Box::pin(std::future::pending()));
     let look = async {
         loop {
             Runtime::sleep(POLL).await;
-            match ask(session).await {
+            match ask(cli).await {
                 Err(error) if error.is_transient() && begun.elapsed() < SILENCE_MAX => {}
                 found => return found.map_err(|error| CliError::from(error).hint(&goes_on)),
             }
@@ -65,20 +65,20 @@ async fn ask_again<T>(
         () = &mut interrupt => Err(CliError::new(Exit::Interrupted, "interrupted").hint(&goes_on)),
         found = look => found,
     };
-    session.interrupt = interrupt;
+    cli.interrupt = interrupt;
     found
 }
 
 /// Returns when the deploy has ended, or has waited for a host for too long.
 pub(super) async fn until_ended(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     begun: &DeployView,
 ) -> Result<ProjectView, CliError> {
     let mut progress = Progress::default();
     let mut moving = Instant::now();
     let mut last_looks = 0;
     loop {
-        let view = look_again(session, &begun.project, "deploy").await?;
+        let view = look_again(cli, &begun.project, "deploy").await?;
         let Some(view) = view.filter(|view| view.revision == begun.revision) else {
             let error = CliError::new(
                 Exit::Failed,
@@ -86,7 +86,7 @@ pub(super) async fn until_ended(
             );
             return Err(error.hint(format!("longshore ls {}", begun.project)));
         };
-        progress.note_rollback(&view, session.terminal);
+        progress.note_rollback(&view, cli.terminal);
         if !view.blocked {
             moving = Instant::now();
         }
@@ -97,24 +97,19 @@ pub(super) async fn until_ended(
             continue;
         }
         if has_ended || moving.elapsed() > BLOCKED_MAX {
-            progress.finish(session.terminal);
+            progress.finish(cli.terminal);
             return Ok(view);
         }
-        progress.show(&view, session.terminal);
+        progress.show(&view, cli.terminal);
     }
 }
 
-pub(super) async fn until_removed(
-    session: &mut CliContext<'_>,
-    before: &ProjectView,
-) -> Result<(), CliError> {
+pub(super) async fn until_removed(cli: &mut CliContext<'_>, before: &ProjectView) -> Result<(), CliError> {
     let mut began = Some(Instant::now());
-    while look_again(session, &before.name, "removal")
-        .await?
-        .is_some_and(|it| it.state == ProjectState::Removing)
+    while look_again(cli, &before.name, "removal").await?.is_some_and(|it| it.state == ProjectState::Removing)
     {
         if began.take_if(|at| at.elapsed() > BLOCKED_MAX).is_some() {
-            session.terminal.report(
+            cli.terminal.report(
                 "waiting until its containers have stopped; if a host is away, see `longshore status`\n",
             );
         }
@@ -203,7 +198,7 @@ pub(super) fn has_stopped(service: &ServiceView) -> bool {
 
 /// Returns when no service lags, or the project has been stuck for too long.
 pub(super) async fn until_none_lags(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut view: ProjectView,
     what: &str,
     lags: impl Fn(&ServiceView) -> bool,
@@ -212,9 +207,9 @@ pub(super) async fn until_none_lags(
     while view.services.iter().any(&lags)
         && moving.elapsed() < if view.blocked { BLOCKED_MAX } else { SILENCE_MAX }
     {
-        let Some(next) = look_again(session, &view.name, what).await? else { break };
+        let Some(next) = look_again(cli, &view.name, what).await? else { break };
         view = next;
-        progress.show(&view, session.terminal);
+        progress.show(&view, cli.terminal);
         let is_moving = |it: &ServiceContainerView| {
             it.state == "stopping" || it.state == "starting" && it.exit_code.is_none()
         };
@@ -222,6 +217,6 @@ pub(super) async fn until_none_lags(
             moving = Instant::now();
         }
     }
-    progress.finish(session.terminal);
+    progress.finish(cli.terminal);
     Ok(view)
 }

@@ -187,12 +187,12 @@ async fn listen(address: SocketAddr, remote: u16) -> Result<(TcpListener, Socket
 }
 
 /// Takes the names from the start of the line, and leaves its ports.
-async fn destination(session: &mut CliContext<'_>, args: &mut ForwardArgs) -> Result<Destination, CliError> {
+async fn destination(cli: &mut CliContext<'_>, args: &mut ForwardArgs) -> Result<Destination, CliError> {
     let mut name = args.name.clone();
     let mut project = None;
-    if args.index.is_some() || means_a_project(session, Some(&name)).await? {
+    if args.index.is_some() || means_a_project(cli, Some(&name)).await? {
         args.ports.insert(0, name);
-        let own = take_project(session, &mut args.ports).await?;
+        let own = take_project(cli, &mut args.ports).await?;
         if args.ports.len() < 2 {
             return Err(CliError::new(
                 Exit::Usage,
@@ -203,14 +203,11 @@ async fn destination(session: &mut CliContext<'_>, args: &mut ForwardArgs) -> Re
         name = args.ports.remove(0);
         project = Some(own);
     }
-    Ok(Destination { client: session.client.clone(), project, name, index: args.index, on: args.on.clone() })
+    Ok(Destination { client: cli.client.clone(), project, name, index: args.index, on: args.on.clone() })
 }
 
-pub(in crate::cli) async fn forward(
-    session: &mut CliContext<'_>,
-    mut args: ForwardArgs,
-) -> Result<(), CliError> {
-    let destination = destination(session, &mut args).await?;
+pub(in crate::cli) async fn forward(cli: &mut CliContext<'_>, mut args: ForwardArgs) -> Result<(), CliError> {
+    let destination = destination(cli, &mut args).await?;
     let name = &destination.name;
     if args.ports.len() > 1 && destination.project.is_none() && parse_ports(&args.ports[0]).is_err() {
         return Err(CliError::new(Exit::Failed, format!("there is no project {name:?}")).hint("longshore ls"));
@@ -230,10 +227,10 @@ pub(in crate::cli) async fn forward(
     }
     if is_public {
         let warning = format!("warning: other machines can use {name} with your rights\n");
-        session.terminal.report(&warning);
+        cli.terminal.report(&warning);
     }
-    session.print(&lines)?;
-    session.terminal.report("forwarding until Ctrl-C\n");
+    cli.print(&lines)?;
+    cli.terminal.report("forwarding until Ctrl-C\n");
 
     let mut accepted = stream::select_all(listeners);
     let mut open = FuturesUnordered::new();
@@ -242,11 +239,11 @@ pub(in crate::cli) async fn forward(
         tokio::select! {
             biased;
             _ = &mut stop => return Err(CliError::quiet(Exit::Interrupted)),
-            Some(ended) = open.next() => report_end(session, name, ended)?,
+            Some(ended) = open.next() => report_end(cli, name, ended)?,
             Some((local, port)) = accepted.next(), if open.len() < CONNECTIONS_MAX => match local {
                 Ok((local, _)) => open.push(destination.carry(local, port)),
                 Err(error) => {
-                    session.terminal.report(&format!("cannot accept a connection: {error}\n"));
+                    cli.terminal.report(&format!("cannot accept a connection: {error}\n"));
                     Runtime::sleep(ACCEPT_PAUSE).await;
                 }
             },
@@ -255,12 +252,10 @@ pub(in crate::cli) async fn forward(
 }
 
 /// A failed connection ends the command only if the user has lost the right to it.
-fn report_end(session: &mut CliContext<'_>, name: &str, ended: Result<(), CliError>) -> Result<(), CliError> {
+fn report_end(cli: &mut CliContext<'_>, name: &str, ended: Result<(), CliError>) -> Result<(), CliError> {
     match ended {
         Err(error) if error.exit != Exit::Denied => {
-            session
-                .terminal
-                .report(&format!("a connection to {name} failed: {}\n", printable(&error.message)));
+            cli.terminal.report(&format!("a connection to {name} failed: {}\n", printable(&error.message)));
             Ok(())
         }
         ended => ended,

@@ -10,13 +10,13 @@ use crate::cli::error::CliError;
 use crate::cli::output::{self, Text};
 
 pub(super) async fn show(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     args: ProjectArgs,
     render: fn(&ActivityView, bool) -> String,
 ) -> Result<(), CliError> {
-    let (project, format) = args.resolve(session).await?;
-    let view = session.client.project_activity(&project).await?;
-    session.show(format, &view, render)
+    let (project, format) = args.resolve(cli).await?;
+    let view = cli.client.project_activity(&project).await?;
+    cli.show(format, &view, render)
 }
 
 fn time(unix_ms: Option<u64>) -> Text {

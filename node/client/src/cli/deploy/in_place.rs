@@ -84,7 +84,7 @@ impl Return {
         fs::rename(&self.former, &self.local)
     }
 
-    async fn run(self, session: &CliContext<'_>, project: &str) -> Result<(), CliError> {
+    async fn run(self, cli: &CliContext<'_>, project: &str) -> Result<(), CliError> {
         let copied = Runtime::blocking(move || (self.copy(), self)).await;
         let (copied, this) = copied.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?;
         copied.map_err(|error| this.failed(error))?;
@@ -94,7 +94,7 @@ impl Return {
             this.local.display().to_string(),
             this.former.display().to_string(),
         );
-        let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
+        let client = cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
         let Err(error) = client.return_folder(project, &request).await else { return Ok(()) };
         // The node has replaced its folder by a link if it has switched after all.
         if matches!(error, ClientError::Api { .. }) && !this.data.is_symlink() {
@@ -105,13 +105,13 @@ impl Return {
 }
 
 async fn plan(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     project: &ProjectView,
     request: &DeployRequest,
 ) -> Result<Vec<Return>, CliError> {
     let name = &project.name;
     let suffix = suffix_of_former_data();
-    let all_projects = session.client.list_projects().await?;
+    let all_projects = cli.client.list_projects().await?;
     let mut returns = Vec::new();
     for folder in request.folders.iter().filter(|folder| !folder.is_file) {
         let written = written_path(&folder.path);
@@ -119,8 +119,7 @@ async fn plan(
         let Some(store) = project.stores.iter().find(is_copy) else { continue };
         let query = FolderQuery::new(folder.path.clone(), request.origin.clone(), request.checkout.clone());
         let local = PathBuf::from(&folder.local);
-        let Some(view) = UserFolder { project: name, local: local.clone(), query }.view(session).await?
-        else {
+        let Some(view) = UserFolder { project: name, local: local.clone(), query }.view(cli).await? else {
             continue;
         };
 
@@ -158,18 +157,18 @@ fn is_interrupted(project: &ProjectView) -> bool {
 
 /// Stops the project and returns its folders. If there are any, `request` replaces all containers.
 pub(super) async fn return_folders(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     request: &mut DeployRequest,
 ) -> Result<(), CliError> {
-    let project = session.client.inspect_project(name).await?;
-    let returns = plan(session, &project, request).await?;
+    let project = cli.client.inspect_project(name).await?;
+    let returns = plan(cli, &project, request).await?;
     if !returns.is_empty() || is_interrupted(&project) {
         request.services.iter_mut().for_each(|service| service.recreate = true);
     }
     if returns.is_empty() {
         let warning = "warning: --in-place returns nothing: no data of this project has left a folder here\n";
-        session.terminal.report(warning);
+        cli.terminal.report(warning);
         return Ok(());
     }
 
@@ -187,19 +186,19 @@ pub(super) async fn return_folders(
             local.display(),
             former.display()
         );
-        session.terminal.report(&note);
+        cli.terminal.report(&note);
     }
     if request.dry_run {
         return Ok(());
     }
 
-    let stopping = session.client.stop_project(name, &ServiceChoice { services: Vec::new() }).await?;
-    follow::until_none_lags(session, stopping, "stop", |service| !follow::has_stopped(service)).await?;
+    let stopping = cli.client.stop_project(name, &ServiceChoice { services: Vec::new() }).await?;
+    follow::until_none_lags(cli, stopping, "stop", |service| !follow::has_stopped(service)).await?;
     for planned in returns {
         let hint = format!(
             "{name} is stopped, and has all its data; repeat the command, or deploy with --force-recreate"
         );
-        planned.run(session, name).await.map_err(|error| error.hint(hint))?;
+        planned.run(cli, name).await.map_err(|error| error.hint(hint))?;
     }
     Ok(())
 }

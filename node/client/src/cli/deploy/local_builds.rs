@@ -113,13 +113,13 @@ impl LocalBuilds {
     /// Replaces the builds of the project by their images. `on`: the node that `--on` names.
     pub(super) async fn replace_builds(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         project: &mut Project,
         known: Option<&ProjectView>,
         on: Option<&String>,
     ) -> Result<(), CliError> {
         let own = known.iter().flat_map(|it| it.host.iter().chain(&it.standby)).chain(on).cloned().collect();
-        let (hosts, source) = (Hosts { all: session.client.list_nodes().await?.nodes, own }, project.clone());
+        let (hosts, source) = (Hosts { all: cli.client.list_nodes().await?.nodes, own }, project.clone());
         let (mut packer, mut builds) =
             (Packer::new(&source, None, u64::MAX, false), Builds::new(&source, true));
         for (name, service) in &mut project.services {
@@ -127,9 +127,9 @@ impl LocalBuilds {
             let at = |error: CliError| CliError { message: format!("{place}: {}", error.message), ..error };
             let mut plan = ServiceRequest { name: name.clone(), ..ServiceRequest::default() };
             plan.container.options = service.options.clone();
-            builds.add(session, &mut packer, service, &mut plan).await.map_err(at)?;
+            builds.add(cli, &mut packer, service, &mut plan).await.map_err(at)?;
             let platforms = hosts.platforms_for(service);
-            self.replace_in(session, &packer, service, plan, &platforms).await.map_err(at)?;
+            self.replace_in(cli, &packer, service, plan, &platforms).await.map_err(at)?;
         }
         for (image, _) in project.services.values_mut().flat_map(|it| &mut it.routine.pre_start) {
             let built =
@@ -145,7 +145,7 @@ impl LocalBuilds {
 
     async fn replace_in(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         packer: &Packer<'_>,
         service: &mut compose::Service,
         plan: ServiceRequest,
@@ -156,7 +156,7 @@ impl LocalBuilds {
         for image in &plan.mounted_images {
             let Some(at) = chain.iter().position(|build| makes(build, image)) else { continue };
             let owner = format!("{}-mount-{at}", plan.name);
-            let pinned = self.provide(session, packer, &chain[..=at], platforms, &owner).await?;
+            let pinned = self.provide(cli, packer, &chain[..=at], platforms, &owner).await?;
             for mount in service.options.get_mut("mount").into_iter().flatten() {
                 *mount = mount.replace(&format!("{IMAGE_MOUNT}{image},"), &format!("{IMAGE_MOUNT}{pinned},"));
             }
@@ -164,7 +164,7 @@ impl LocalBuilds {
         if let Some(own) = plan.build {
             service.options.extend(own.build.platform.clone().map(|it| ("platform".to_owned(), vec![it])));
             chain.push(own);
-            service.image = Some(self.provide(session, packer, &chain, platforms, &plan.name).await?);
+            service.image = Some(self.provide(cli, packer, &chain, platforms, &plan.name).await?);
             (service.build, service.pull_after_ms) = (None, None);
             service.options.remove("pull");
         }
@@ -174,7 +174,7 @@ impl LocalBuilds {
     /// Runs these builds, and pushes the image of the last. Returns its name with its digest.
     async fn provide(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         packer: &Packer<'_>,
         chain: &[ServiceBuild],
         platforms: &BTreeSet<Platform>,
@@ -200,18 +200,18 @@ impl LocalBuilds {
         let mut images = Vec::new();
         for platform in &platforms {
             for build in chain {
-                self.build(session, packer, build, platform).await?;
+                self.build(cli, packer, build, platform).await?;
             }
-            images.push(save(&session.terminal.variables, last, platform).await?);
+            images.push(save(&cli.terminal.variables, last, platform).await?);
         }
-        let pinned = push::send(session, &name, images, Some(self.project.clone())).await?.image;
+        let pinned = push::send(cli, &name, images, Some(self.project.clone())).await?.image;
         self.pushed.push((last.clone(), platforms, pinned.clone()));
         Ok(pinned)
     }
 
     async fn build(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         packer: &Packer<'_>,
         build: &ServiceBuild,
         platform: &Platform,
@@ -222,21 +222,19 @@ impl LocalBuilds {
             return Ok(());
         }
         let name = super::printable(build.name.as_deref().unwrap_or_default());
-        session.terminal.report(&format!("building {name} for {platform} on this machine\n"));
-        let command = build_command(&session.terminal.variables, build, &platform);
+        cli.terminal.report(&format!("building {name} for {platform} on this machine\n"));
+        let command = build_command(&cli.terminal.variables, build, &platform);
         let context = packer.source_of(&build.build.context).expect("the plan has packed it").clone();
         Runtime::blocking(move || run_build(command, context, &platform)).await.map_err(docker::cannot_run)?
     }
 
     /// Removes the pushed names, so that the images go once the project no longer needs them.
-    pub(super) async fn release(self, session: &mut CliContext<'_>) {
+    pub(super) async fn release(self, cli: &mut CliContext<'_>) {
         for (.., name) in self.pushed {
             let removal = ImageRemoval { name, untag: true, session: Some(self.project.clone()) };
-            if let Err(error) = session.client.remove_stored_image(&removal).await {
+            if let Err(error) = cli.client.remove_stored_image(&removal).await {
                 let name = removal.name;
-                session
-                    .terminal
-                    .report(&format!("note: {name} may stay until `longshore image rm`: {error}\n"));
+                cli.terminal.report(&format!("note: {name} may stay until `longshore image rm`: {error}\n"));
             }
         }
     }

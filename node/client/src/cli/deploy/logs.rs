@@ -30,18 +30,18 @@ pub(super) struct ProjectLogOptions {
     shown: LogOptions,
 }
 
-pub(in crate::cli) async fn logs(session: &mut CliContext<'_>, args: LogsArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn logs(cli: &mut CliContext<'_>, args: LogsArgs) -> Result<(), CliError> {
     let LogsArgs { name, service, options } = args;
     if let (Some(word), None) = (&name, &service)
-        && let Some((own, _)) = of_folder(session).await
+        && let Some((own, _)) = of_folder(cli).await
         && has_service(&own, word)
     {
-        return of_project(session, own.name, name, options).await;
+        return of_project(cli, own.name, name, options).await;
     }
     if let (Some(first), Some(second)) = (&name, &service)
-        && let Some((own, _)) = of_folder(session).await
+        && let Some((own, _)) = of_folder(cli).await
         && has_service(&own, first)
-        && last_known(session, first).await.is_err()
+        && last_known(cli, first).await.is_err()
     {
         if !has_service(&own, second) {
             return Err(no_service(&own.name, second));
@@ -52,23 +52,23 @@ pub(in crate::cli) async fn logs(session: &mut CliContext<'_>, args: LogsArgs) -
         }
         let services = [first.clone(), second.clone()];
         let LogOptions { no_prefix, .. } = options.shown;
-        return Box::pin(show_logs(session, own, &services, options.shown.query(), no_prefix)).await;
+        return Box::pin(show_logs(cli, own, &services, options.shown.query(), no_prefix)).await;
     }
     let project = match name {
         None => {
             // The loader's error would advise `-f`, which means "follow" here.
             let unnamed = CliError::new(Exit::Usage, "this folder has no compose file that can be read")
                 .hint("name a container or a project; `longshore ps` and `longshore ls` list them");
-            SourceArgs::default().locate(session.terminal).map_err(|_| unnamed)?.0
+            SourceArgs::default().locate(cli.terminal).map_err(|_| unnamed)?.0
         }
         Some(name) if service.is_some() || options.previous => name,
-        Some(name) => match session.client.logs(&name, &options.shown.query()).await {
-            Ok(watch) => return streams::print_logs(session, name, &options.shown, watch).await,
-            Err(error) if is_missing(&error) && last_known(session, &name).await.is_ok() => name,
+        Some(name) => match cli.client.logs(&name, &options.shown.query()).await {
+            Ok(watch) => return streams::print_logs(cli, name, &options.shown, watch).await,
+            Err(error) if is_missing(&error) && last_known(cli, &name).await.is_ok() => name,
             Err(error) => return Err(streams::with_list_hint(error)),
         },
     };
-    of_project(session, project, service, options).await
+    of_project(cli, project, service, options).await
 }
 
 fn no_service(project: &str, name: &str) -> CliError {
@@ -81,17 +81,17 @@ fn is_missing(error: &ClientError) -> bool {
 }
 
 pub(super) async fn of_project(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: String,
     service: Option<String>,
     options: ProjectLogOptions,
 ) -> Result<(), CliError> {
     if options.previous {
-        return saved(session, &project, service, &options.shown).await;
+        return saved(cli, &project, service, &options.shown).await;
     }
-    let view = last_known(session, &project).await?;
+    let view = last_known(cli, &project).await?;
     if view.jobs.iter().any(|job| Some(&job.name) == service.as_ref()) && !options.shown.query().follow {
-        return saved(session, &project, service, &options.shown).await;
+        return saved(cli, &project, service, &options.shown).await;
     }
     if let Some(name) = service.as_ref().filter(|name| !has_service(&view, name)) {
         return Err(no_service(&project, name));
@@ -100,19 +100,19 @@ pub(super) async fn of_project(
     let hint =
         format!("`longshore logs {project} --previous` also has containers that are gone, or whose host is");
     let name = ["project".to_owned(), project].into_iter().chain(service).collect::<Vec<_>>().join(":");
-    streams::logs_of(session, name, options.shown)
+    streams::logs_of(cli, name, options.shown)
         .await
         .map_err(|error| if error.exit == Exit::Failed { error.hint(hint) } else { error })
 }
 
 async fn saved(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &str,
     service: Option<String>,
     options: &LogOptions,
 ) -> Result<(), CliError> {
     let LogsQuery { tail, last_s, timestamps, on, .. } = options.query();
     let watch =
-        session.client.saved_logs(project, &SavedLogsQuery { service, tail, last_s, timestamps, on }).await?;
-    streams::print_logs(session, String::new(), options, watch).await
+        cli.client.saved_logs(project, &SavedLogsQuery { service, tail, last_s, timestamps, on }).await?;
+    streams::print_logs(cli, String::new(), options, watch).await
 }

@@ -226,22 +226,22 @@ fn scale(text: &str) -> Result<(String, u32), &'static str> {
     parsed.ok_or("write a service and a number, such as web=3")
 }
 
-pub(super) async fn deploy(session: &mut CliContext<'_>, args: DeployArgs) -> Result<(), CliError> {
+pub(super) async fn deploy(cli: &mut CliContext<'_>, args: DeployArgs) -> Result<(), CliError> {
     match args.command {
-        None => up(session, args.up).await,
-        Some(DeployCommand::Up(args)) => up(session, *args).await,
-        Some(DeployCommand::Config(args)) => config(&args, session.terminal),
-        Some(DeployCommand::Restart(args)) => args.run(session, Change::Restart).await,
-        Some(DeployCommand::Stop(args)) => args.run(session, Change::Stop).await,
-        Some(DeployCommand::Start(args)) => args.run(session, Change::Start).await,
-        Some(DeployCommand::Exec(args)) => short_forms::exec_in_service(session, args).await,
-        Some(DeployCommand::Run(args)) => one_off::run(session, args).await,
-        Some(DeployCommand::Verb(verb)) => verb.run(session).await,
-        Some(DeployCommand::Ls(args)) => ls(session, args).await,
+        None => up(cli, args.up).await,
+        Some(DeployCommand::Up(args)) => up(cli, *args).await,
+        Some(DeployCommand::Config(args)) => config(&args, cli.terminal),
+        Some(DeployCommand::Restart(args)) => args.run(cli, Change::Restart).await,
+        Some(DeployCommand::Stop(args)) => args.run(cli, Change::Stop).await,
+        Some(DeployCommand::Start(args)) => args.run(cli, Change::Start).await,
+        Some(DeployCommand::Exec(args)) => short_forms::exec_in_service(cli, args).await,
+        Some(DeployCommand::Run(args)) => one_off::run(cli, args).await,
+        Some(DeployCommand::Verb(verb)) => verb.run(cli).await,
+        Some(DeployCommand::Ls(args)) => ls(cli, args).await,
         Some(DeployCommand::Logs { project, service, options }) => {
-            logs::of_project(session, project, service, options).await
+            logs::of_project(cli, project, service, options).await
         }
-        Some(DeployCommand::Rm { project, options }) => remove::remove(session, &project, options).await,
+        Some(DeployCommand::Rm { project, options }) => remove::remove(cli, &project, options).await,
     }
 }
 
@@ -264,7 +264,7 @@ fn load_with_builder(mut input: Input, args: &mut UpArgs) -> Result<Project, Str
     Ok(project)
 }
 
-fn load(session: &mut CliContext<'_>, args: &mut UpArgs) -> Result<Project, CliError> {
+fn load(cli: &mut CliContext<'_>, args: &mut UpArgs) -> Result<Project, CliError> {
     let input = Input {
         services: args.services.clone(),
         skips_dependencies: args.no_deps,
@@ -273,7 +273,7 @@ fn load(session: &mut CliContext<'_>, args: &mut UpArgs) -> Result<Project, CliE
         ignore: args.ignore.clone(),
         routes_from_labels: args.routes_from_labels,
         root: args.within.clone(),
-        ..args.source.input(session.terminal)?
+        ..args.source.input(cli.terminal)?
     };
     placeholders::check(&input)?;
     let project = load_with_builder(input, args).map_err(|why| CliError::new(Exit::Usage, why))?;
@@ -281,52 +281,52 @@ fn load(session: &mut CliContext<'_>, args: &mut UpArgs) -> Result<Project, CliE
 }
 
 /// The project as the fleet has it.
-async fn find(session: &CliContext<'_>, name: &str) -> Result<Option<ProjectView>, ClientError> {
-    match session.client.inspect_project(name).await {
+async fn find(cli: &CliContext<'_>, name: &str) -> Result<Option<ProjectView>, ClientError> {
+    match cli.client.inspect_project(name).await {
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
         found => found.map(Some),
     }
 }
 
 /// The project, for commands that only need its containers. Works without a majority.
-async fn last_known(session: &CliContext<'_>, name: &str) -> Result<ProjectView, ClientError> {
-    match session.client.last_known_project(name).await {
+async fn last_known(cli: &CliContext<'_>, name: &str) -> Result<ProjectView, ClientError> {
+    match cli.client.last_known_project(name).await {
         // Nodes before release 0.27.0 lack that endpoint.
         Err(ClientError::Api { error, .. }) if error.code != ErrorCode::NoQuorum => {
-            session.client.inspect_project(name).await
+            cli.client.inspect_project(name).await
         }
         answer => answer,
     }
 }
 
-pub(super) async fn up(session: &mut CliContext<'_>, mut args: UpArgs) -> Result<(), CliError> {
-    let project = load(session, &mut args)?;
-    Box::pin(roll_out(session, project, args)).await
+pub(super) async fn up(cli: &mut CliContext<'_>, mut args: UpArgs) -> Result<(), CliError> {
+    let project = load(cli, &mut args)?;
+    Box::pin(roll_out(cli, project, args)).await
 }
 
 /// Deploys a project that has been read, and shows the result.
-async fn roll_out(session: &mut CliContext<'_>, project: Project, args: UpArgs) -> Result<(), CliError> {
+async fn roll_out(cli: &mut CliContext<'_>, project: Project, args: UpArgs) -> Result<(), CliError> {
     let (format, dry_run, detach) = (args.format.format, args.dry_run, args.detach && !args.wait);
     let has_plain_failover = project.protection.has_plain_failover;
-    let begun = Box::pin(put_on_record(session, project, args)).await?;
-    conclude(session, &begun, format, (dry_run, detach)).await?;
+    let begun = Box::pin(put_on_record(cli, project, args)).await?;
+    conclude(cli, &begun, format, (dry_run, detach)).await?;
     if !dry_run && !detach {
-        protection::report(session, &begun.project, has_plain_failover).await;
+        protection::report(cli, &begun.project, has_plain_failover).await;
     }
     Ok(())
 }
 
 /// The result has the notes that the user has yet to see.
 async fn put_on_record(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: Project,
     args: UpArgs,
 ) -> Result<DeployView, CliError> {
     let (format, detach) = (args.format.format, args.detach && !args.wait);
     let mut local = LocalBuilds::new(&project, args.dry_run);
     let mut data_notes = DataNotes::new(args.yes);
-    let begun = Box::pin(begin(session, project, args, &mut local, &mut data_notes)).await;
-    local.release(session).await;
+    let begun = Box::pin(begin(cli, project, args, &mut local, &mut data_notes)).await;
+    local.release(cli).await;
 
     let mut begun = begun?;
     data_notes.remove_printed(&mut begun, format, detach);
@@ -334,18 +334,17 @@ async fn put_on_record(
 }
 
 pub(super) async fn what_if(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut args: UpArgs,
     limits: &WhatIfQuery,
 ) -> Result<WhatIfReport, CliError> {
-    let mut project = load(session, &mut args)?;
+    let mut project = load(cli, &mut args)?;
     let mut local = LocalBuilds::new(&project, true);
     let mut data_notes = DataNotes::new(args.yes);
     let args = UpArgs { dry_run: true, ..args };
-    let request = prepare(session, &mut project, args, &mut local, &mut data_notes).await;
-    local.release(session).await;
-    session
-        .client
+    let request = prepare(cli, &mut project, args, &mut local, &mut data_notes).await;
+    local.release(cli).await;
+    cli.client
         .what_if_deploy(&project.name, limits, &request?)
         .await
         .map_err(|error| request::located(error, &project))
@@ -353,7 +352,7 @@ pub(super) async fn what_if(
 
 /// Puts the deploy on record.
 async fn begin(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut project: Project,
     args: UpArgs,
     local: &mut LocalBuilds,
@@ -361,17 +360,17 @@ async fn begin(
 ) -> Result<DeployView, CliError> {
     let returns_folders = args.in_place;
     let takes_a_point = !args.no_point;
-    let settings = protection::settings_for(&session.client, &project.protection).await?;
-    let mut request = prepare(session, &mut project, args, local, data_notes).await?;
+    let settings = protection::settings_for(&cli.client, &project.protection).await?;
+    let mut request = prepare(cli, &mut project, args, local, data_notes).await?;
     if returns_folders {
-        Box::pin(in_place::return_folders(session, &project.name, &mut request)).await?;
+        Box::pin(in_place::return_folders(cli, &project.name, &mut request)).await?;
     }
     let mut order = DeployOrder::new(request);
     order.routes = web::route_options(&project);
     order.settings = settings;
     order.point_first = takes_a_point;
     let mut begun = data_notes
-        .deploy(session, &project.name, order)
+        .deploy(cli, &project.name, order)
         .await
         .map_err(|error| request::located(error, &project))?;
     begun.notes.splice(..0, project.notes);
@@ -380,22 +379,22 @@ async fn begin(
 
 /// Sends all that the deploy needs, and adds to the project's notes.
 async fn prepare(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &mut Project,
     args: UpArgs,
     local: &mut LocalBuilds,
     data_notes: &mut DataNotes,
 ) -> Result<DeployRequest, CliError> {
-    let known = find(session, &project.name).await?;
+    let known = find(cli, &project.name).await?;
     if matches!(args.build, Some(Some(_))) {
-        local.replace_builds(session, project, known.as_ref(), args.on.as_ref()).await?;
+        local.replace_builds(cli, project, known.as_ref(), args.on.as_ref()).await?;
     }
     let (mut services, notes) =
-        request::services(session, project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
+        request::services(cli, project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
     if args.within.is_none() {
         let host = prebuilt::BuildHost::new(&project.name, known.as_ref(), false);
         let rebuilds = args.build.is_some() && !args.dry_run;
-        Box::pin(prebuilt::use_images(session, host, &mut services, rebuilds)).await?;
+        Box::pin(prebuilt::use_images(cli, host, &mut services, rebuilds)).await?;
     }
     for service in &mut services {
         service.recreate =
@@ -404,7 +403,7 @@ async fn prepare(
     }
     let mut git = args.within.is_none().then(|| source::checkout(&project.folder)).flatten();
     // Nodes before release 0.18.0 know neither this endpoint nor that field.
-    if git.is_some() && session.client.fleet_identity().await.is_err() {
+    if git.is_some() && cli.client.fleet_identity().await.is_err() {
         git = None;
     }
     let UpArgs { take_over, prune, dry_run, on, move_without_data, .. } = args;
@@ -433,7 +432,7 @@ async fn prepare(
         None if args.in_place => folders::Detached::Return,
         None => folders::Detached::Update,
     };
-    let of_folders = folders::add(session, (project, known.as_ref()), &mut request, detached, data_notes)
+    let of_folders = folders::add(cli, (project, known.as_ref()), &mut request, detached, data_notes)
         .await
         .map_err(|error| request::located(error, project))?;
     project.notes.extend(notes.into_iter().chain(of_folders));
@@ -442,7 +441,7 @@ async fn prepare(
 
 /// Shows what a deploy changes, and waits for its end.
 async fn conclude(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     begun: &DeployView,
     format: Format,
     (dry_run, detach): (bool, bool),
@@ -451,20 +450,20 @@ async fn conclude(
         begun
             .notes
             .iter()
-            .for_each(|note| session.terminal.report(&format!("note: {}\n", show::printable(note))));
+            .for_each(|note| cli.terminal.report(&format!("note: {}\n", show::printable(note))));
     }
     if dry_run || detach {
-        return session.show(format, begun, |begun, colour| {
+        return cli.show(format, begun, |begun, colour| {
             show::changes(begun, colour) + &show::not_waited(begun, dry_run)
         });
     }
     if !begun.changes.is_empty() {
-        session.terminal.report(&show::changes(begun, session.terminal.stderr_colour));
+        cli.terminal.report(&show::changes(begun, cli.terminal.stderr_colour));
     }
-    let ended = follow::until_ended(session, begun).await?;
+    let ended = follow::until_ended(cli, begun).await?;
     if ended.state == ProjectState::Deployed {
-        Box::pin(super::images::copies::wait_for_project(session, &ended.name)).await;
+        Box::pin(super::images::copies::wait_for_project(cli, &ended.name)).await;
     }
-    session.show(format, &ended, show::services)?;
-    follow::verdict(&ended, &mut |text| session.terminal.report(text))
+    cli.show(format, &ended, show::services)?;
+    follow::verdict(&ended, &mut |text| cli.terminal.report(text))
 }

@@ -65,13 +65,13 @@ impl<'a> Packer<'a> {
 
     pub(super) async fn pack(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         packed: Packed,
     ) -> Result<Archive, CliError> {
         if let Some((_, known)) = self.packed.iter().find(|(other, _)| *other == packed) {
             return Ok(known.clone());
         }
-        let sent = archive(session, packed.clone(), self.limit, self.sends).await?;
+        let sent = archive(cli, packed.clone(), self.limit, self.sends).await?;
         self.packed.push((packed, sent.clone()));
         Ok(sent)
     }
@@ -84,7 +84,7 @@ impl<'a> Packer<'a> {
     /// Adds the mounts of a service, and its configs that are files.
     pub(super) async fn mount(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         service: &compose::Service,
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
@@ -110,12 +110,12 @@ impl<'a> Packer<'a> {
                 Source::Volume { key, subpath } => {
                     add_volume(&self.project.volumes[key], subpath.as_deref(), mount, request)
                 }
-                Source::Local { .. } => self.mount_local(session, service, mount, request).await?,
+                Source::Local { .. } => self.mount_local(cli, service, mount, request).await?,
             }
         }
         for grant in &service.configs {
             if let Content::File(path) = &self.project.configs[&grant.source] {
-                let archive = self.pack(session, Packed::Mounted(path.clone(), Vec::new())).await?.digest;
+                let archive = self.pack(cli, Packed::Mounted(path.clone(), Vec::new())).await?.digest;
                 request.files.push(ServiceFile { archive, target: grant.target.clone() });
             }
         }
@@ -143,7 +143,7 @@ impl<'a> Packer<'a> {
 
     async fn mount_local(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         service: &compose::Service,
         mount: &Mount,
         request: &mut ServiceRequest,
@@ -160,7 +160,7 @@ impl<'a> Packer<'a> {
             request.folders.push(ServiceFolder { path, target, read_only, archive: None });
         } else {
             let packed = Packed::Mounted(local.clone(), mount_points(service, &target));
-            request.files.push(ServiceFile { archive: self.pack(session, packed).await?.digest, target });
+            request.files.push(ServiceFile { archive: self.pack(cli, packed).await?.digest, target });
         }
         Ok(())
     }

@@ -42,8 +42,8 @@ pub(super) struct RunArgs {
     words: Vec<String>,
 }
 
-pub(super) async fn run(session: &mut CliContext<'_>, mut args: RunArgs) -> Result<(), CliError> {
-    let project = take_project(session, &mut args.words).await?;
+pub(super) async fn run(cli: &mut CliContext<'_>, mut args: RunArgs) -> Result<(), CliError> {
+    let project = take_project(cli, &mut args.words).await?;
     let Some((service, command)) = args.words.split_first() else {
         return Err(CliError::new(Exit::Usage, "the service is missing")
             .hint("longshore deploy run PROJECT SERVICE [COMMAND]"));
@@ -52,35 +52,35 @@ pub(super) async fn run(session: &mut CliContext<'_>, mut args: RunArgs) -> Resu
         service: service.clone(),
         command: streams::without_dashes(command.to_vec()),
         entrypoint: args.entrypoint.map(|program| vec![program]),
-        env: streams::with_values(session, args.env).into_iter().filter(|it| it.contains('=')).collect(),
+        env: streams::with_values(cli, args.env).into_iter().filter(|it| it.contains('=')).collect(),
         user: args.user,
         working_dir: args.workdir,
         attach: !args.detach,
         input: args.interactive,
         terminal: args.tty,
     };
-    start(session, &project, request).await
+    start(cli, &project, request).await
 }
 
 /// Unless the request is detached, returns at the end of the container, with its exit code.
 pub(super) async fn start(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &str,
     request: OneOffRequest,
 ) -> Result<(), CliError> {
     let attached = AttachOptions { input: request.input, terminal: request.terminal };
-    attached.check(session)?;
-    let run = session.client.run_one_off(project, &request).await?;
+    attached.check(cli)?;
+    let run = cli.client.run_one_off(project, &request).await?;
     let number = run.number;
     if !request.attach {
-        return session.print(&format!("run {number} is on record; see `longshore jobs {project}`\n"));
+        return cli.print(&format!("run {number} is on record; see `longshore jobs {project}`\n"));
     }
-    match until_ended(session, project, run, attached).await {
+    match until_ended(cli, project, run, attached).await {
         Ok(StreamEnd::Interrupted) | Err(CliError { exit: Exit::Interrupted, .. }) => {
-            session.client.cancel_one_off(project, &OneOffChoice { number }).await?;
+            cli.client.cancel_one_off(project, &OneOffChoice { number }).await?;
             Err(CliError::new(Exit::Interrupted, format!("run {number} is cancelled")))
         }
-        end => streams::ended(session, end?),
+        end => streams::ended(cli, end?),
     }
 }
 
@@ -95,26 +95,25 @@ fn find_run(view: ActivityView, number: u64) -> Result<OneOffView, CliError> {
 }
 
 async fn until_ended(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &str,
     mut run: OneOffView,
     attached: AttachOptions,
 ) -> Result<StreamEnd, CliError> {
     let mut said = None;
     while matches!(run.state.as_str(), "waiting" | "starting") {
-        run = find_run(activity_again(session, project, "run").await?, run.number)?;
-        let view = if run.state == "waiting" { look_again(session, project, "run").await? } else { None };
+        run = find_run(activity_again(cli, project, "run").await?, run.number)?;
+        let view = if run.state == "waiting" { look_again(cli, project, "run").await? } else { None };
         let own =
             view.and_then(|it| it.services.into_iter().chain(it.jobs).find(|it| it.name == run.service));
         if let Some(why) = own.and_then(|it| it.waiting).filter(|why| said.as_ref() != Some(why)) {
-            session.terminal.report(&format!("{} {}\n", run.service, printable(said.insert(why).as_str())));
+            cli.terminal.report(&format!("{} {}\n", run.service, printable(said.insert(why).as_str())));
         }
     }
     let exec = ExecRequest { on: run.node, ..ExecRequest::default() };
-    let end =
-        attach::run_interactive(session, &run.container, exec, attached, &mut Printer::only(None)).await?;
+    let end = attach::run_interactive(cli, &run.container, exec, attached, &mut Printer::only(None)).await?;
     // A container that was stopped at its time limit may still exit with 0.
-    if let Ok(view) = session.client.project_activity(project).await {
+    if let Ok(view) = cli.client.project_activity(project).await {
         find_run(view, run.number)?;
     }
     Ok(end)

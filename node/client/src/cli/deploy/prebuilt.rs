@@ -39,28 +39,28 @@ impl BuildHost {
         Self { project: project.to_owned(), node, is_quiet, built: Vec::new() }
     }
 
-    pub(super) async fn submit(&self, session: &mut CliContext<'_>, action: Action) -> Result<(), CliError> {
+    pub(super) async fn submit(&self, cli: &mut CliContext<'_>, action: Action) -> Result<(), CliError> {
         let words = ["--session", &self.project, "--quiet"];
         let how = args_of(if self.is_quiet { &words[..] } else { &words[..2] })?;
         let place = PlacementArgs::on_node(self.node.clone());
-        submit::submit_and_wait(session, action, StrategyArg::Local, place, how).await.map(drop)
+        submit::submit_and_wait(cli, action, StrategyArg::Local, place, how).await.map(drop)
     }
 
     /// The names of its images. Without an engine, or the right to list them, there are none.
-    async fn tags(&self, session: &CliContext<'_>) -> Vec<String> {
-        let listed = session.client.list_images(Some(self.node.as_deref().unwrap_or("self"))).await;
+    async fn tags(&self, cli: &CliContext<'_>) -> Vec<String> {
+        let listed = cli.client.list_images(Some(self.node.as_deref().unwrap_or("self"))).await;
         listed.unwrap_or_default().images.into_iter().flat_map(|image| image.tags).collect()
     }
 
     /// Builds the image of a service, after those that it needs.
     pub(super) async fn build(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         service: &ServiceRequest,
         overrides: &BuildOverrides,
     ) -> Result<(), CliError> {
         let is_special = overrides.no_cache || !overrides.args.is_empty();
-        let tags = self.tags(session).await;
+        let tags = self.tags(cli).await;
         let chain = Vec::from_iter(service.earlier_builds.iter().chain(&service.build).cloned());
         for planned in &chain {
             if self.built.contains(planned) {
@@ -79,7 +79,7 @@ impl BuildHost {
             request.args.retain(|arg| !is_overridden(arg));
             request.args.extend(overrides.args.iter().cloned());
 
-            self.submit(session, Action::Build(Box::new(request))).await?;
+            self.submit(cli, Action::Build(Box::new(request))).await?;
             self.built.push(planned.clone());
         }
         Ok(())
@@ -104,7 +104,7 @@ fn tag_of(project: &str, planned: &ServiceBuild) -> Option<String> {
 /// Replaces builds by the images that `compose build` has made of the same files. `rebuilds`: those
 /// are first built again, as `--build` asks.
 pub(super) async fn use_images(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut host: BuildHost,
     services: &mut [ServiceRequest],
     rebuilds: bool,
@@ -112,12 +112,12 @@ pub(super) async fn use_images(
     if services.iter().all(|service| service.build.is_none()) {
         return Ok(());
     }
-    let tags = host.tags(session).await;
+    let tags = host.tags(cli).await;
     for service in services {
         let tag = service.build.as_ref().and_then(|planned| tag_of(&host.project, planned));
         let Some(tag) = tag.filter(|tag| tags.contains(tag)) else { continue };
         if rebuilds {
-            host.build(session, service, &BuildOverrides::default()).await?;
+            host.build(cli, service, &BuildOverrides::default()).await?;
         }
         service.build = None;
         if service.mounted_images.is_empty() {

@@ -121,14 +121,14 @@ async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> Str
 
 /// Ends `up` with what the death of the project's host would do. The deploy is done, so this never
 /// fails, and Ctrl-C only skips it.
-pub(super) async fn report(session: &mut CliContext<'_>, name: &str, has_plain_failover: bool) {
-    let client = session.client.clone().with_reply_timeout(LINE_TIMEOUT);
+pub(super) async fn report(cli: &mut CliContext<'_>, name: &str, has_plain_failover: bool) {
+    let client = cli.client.clone().with_reply_timeout(LINE_TIMEOUT);
     let text = tokio::select! {
         biased;
-        () = &mut session.interrupt => return,
+        () = &mut cli.interrupt => return,
         text = Box::pin(last_lines(client, name, has_plain_failover)) => text,
     };
-    session.terminal.report(&text);
+    cli.terminal.report(&text);
 }
 
 /// The same for a listing. Empty if the node cannot tell it at once.

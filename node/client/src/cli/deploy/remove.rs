@@ -43,15 +43,15 @@ pub(super) struct RemoveOptions {
     format: FormatArgs,
 }
 
-pub(in crate::cli) async fn down(session: &mut CliContext<'_>, args: DownArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn down(cli: &mut CliContext<'_>, args: DownArgs) -> Result<(), CliError> {
     if let Some(name) = args.name.as_ref().or(args.source.project.as_ref()) {
         if args.options.volumes && args.name.is_some() {
-            refuse_a_service(session, name).await?;
+            refuse_a_service(cli, name).await?;
         }
-        return remove(session, name, args.options).await;
+        return remove(cli, name, args.options).await;
     }
-    let (name, folder) = args.source.locate(session.terminal)?;
-    let known = session.client.inspect_project(&name).await?;
+    let (name, folder) = args.source.locate(cli.terminal)?;
+    let known = cli.client.inspect_project(&name).await?;
     let (checked, option) = if args.options.volumes {
         (source::check_origin_of_data(&known, &folder), " --volumes -p")
     } else {
@@ -59,16 +59,16 @@ pub(in crate::cli) async fn down(session: &mut CliContext<'_>, args: DownArgs) -
     };
     checked
         .map_err(|error| error.hint(format!("to remove it anyway, run `longshore down{option} {name}`")))?;
-    remove(session, &name, args.options).await
+    remove(cli, &name, args.options).await
 }
 
 /// In Compose, `down -v db` means a service. It must not delete a project of that name.
-async fn refuse_a_service(session: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
-    let input = SourceArgs::default().input(session.terminal)?;
+async fn refuse_a_service(cli: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
+    let input = SourceArgs::default().input(cli.terminal)?;
     let is_service = match longshore_compose::load(&input) {
         Ok(own) => own.name != name && own.services.keys().chain(&own.others).any(|it| it == name),
         Err(_) => {
-            let own = source::of_folder(session).await;
+            let own = source::of_folder(cli).await;
             own.is_some_and(|(own, _)| own.name != name && source::has_service(&own, name))
         }
     };
@@ -89,58 +89,55 @@ fn if_found(data: Result<ProjectData, ClientError>) -> Result<Option<ProjectData
 }
 
 pub(super) async fn remove(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &str,
     options: RemoveOptions,
 ) -> Result<(), CliError> {
     if options.volumes {
-        return Box::pin(remove_with_data(session, project, options)).await;
+        return Box::pin(remove_with_data(cli, project, options)).await;
     }
     // A user who may only stop the project cannot read this.
-    let data = session.client.project_data(project).await.ok();
-    let before = session.client.remove_project(project, options.forget_data).await?;
-    follow::until_removed(session, &before).await?;
-    session.show(options.format.format, &before, |view, _| removed(view, data.as_ref(), options.forget_data))
+    let data = cli.client.project_data(project).await.ok();
+    let before = cli.client.remove_project(project, options.forget_data).await?;
+    follow::until_removed(cli, &before).await?;
+    cli.show(options.format.format, &before, |view, _| removed(view, data.as_ref(), options.forget_data))
 }
 
 /// Removes a project so that its record has all data. Redis, for one, first writes when it ends, and
 /// only a deployed project takes note of that.
-pub(super) async fn remove_after_last_writes(
-    session: &mut CliContext<'_>,
-    name: &str,
-) -> Result<(), CliError> {
-    let Some(mut view) = find(session, name).await? else { return Ok(()) };
+pub(super) async fn remove_after_last_writes(cli: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
+    let Some(mut view) = find(cli, name).await? else { return Ok(()) };
     let is_settled = !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack);
     if is_settled && !view.services.is_empty() {
-        let stopping = session.client.stop_project(name, &ServiceChoice::default()).await?;
-        follow::until_none_lags(session, stopping, "stop", |service| !follow::has_stopped(service)).await?;
-        session.client.project_data(name).await?;
+        let stopping = cli.client.stop_project(name, &ServiceChoice::default()).await?;
+        follow::until_none_lags(cli, stopping, "stop", |service| !follow::has_stopped(service)).await?;
+        cli.client.project_data(name).await?;
     }
     // A project that follows a repository has a record before its first deploy.
     if !matches!(view.state, ProjectState::Removed | ProjectState::Removing) || view.revision == 0 {
-        view = session.client.remove_project(name, false).await?;
+        view = cli.client.remove_project(name, false).await?;
     }
-    follow::until_removed(session, &view).await
+    follow::until_removed(cli, &view).await
 }
 
 async fn remove_with_data(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     options: RemoveOptions,
 ) -> Result<(), CliError> {
-    let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
+    let client = cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
     let mut deletion = DataDeletion::default();
     deletion.dry_run = true;
     // A script that was written for Compose expects its folders to stay.
-    deletion.keeps_folders = options.keep_folders || !(session.terminal.stdin_is_terminal || options.yes);
+    deletion.keeps_folders = options.keep_folders || !(cli.terminal.stdin_is_terminal || options.yes);
     let planned = client.delete_project_data(name, &deletion).await?;
-    let asks = session.terminal.stdin_is_terminal && !options.yes;
+    let asks = cli.terminal.stdin_is_terminal && !options.yes;
     if asks && planned.places.iter().any(|place| place.kept_because.is_none()) {
-        session.terminal.report(&fates(name, &planned, "to be deleted"));
-        session.terminal.confirm(&format!("Remove {name}, and delete this data?"), false)?;
+        cli.terminal.report(&fates(name, &planned, "to be deleted"));
+        cli.terminal.confirm(&format!("Remove {name}, and delete this data?"), false)?;
     }
 
-    remove_after_last_writes(session, name).await?;
+    remove_after_last_writes(cli, name).await?;
     deletion.dry_run = false;
     // A project without data has no record after its removal.
     let deleted = if_found(client.delete_project_data(name, &deletion).await)?.unwrap_or_else(|| {
@@ -148,7 +145,7 @@ async fn remove_with_data(
         rest.places.retain(|place| place.kept_because.is_some());
         rest
     });
-    session.show(options.format.format, &deleted, |data, _| {
+    cli.show(options.format.format, &deleted, |data, _| {
         format!("{name} is removed\n{}", fates(name, data, "deleted"))
     })
 }

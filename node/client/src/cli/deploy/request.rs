@@ -16,13 +16,13 @@ use longshore_api::types::*;
 /// The services, and notes for the user. `known`: the project as it is. `sends`: otherwise files
 /// are only read.
 pub(super) async fn services(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &Project,
     known: Option<&ProjectView>,
     sends: bool,
     forces_builds: bool,
 ) -> Result<(Vec<ServiceRequest>, Vec<String>), CliError> {
-    let limit = session.client.list_contexts().await?.context_max_bytes;
+    let limit = cli.client.list_contexts().await?.context_max_bytes;
     let (mut packer, mut all) = (Packer::new(project, known, limit, sends), Vec::new());
     let mut builds = Builds::new(project, forces_builds);
     for (name, service) in &project.services {
@@ -34,8 +34,8 @@ pub(super) async fn services(
         request.secrets = secrets(project, service).map_err(at)?;
         service.cache.iter().for_each(|cache| add_cache(project, cache, &mut request));
         request.web = super::web::web(project, &service.web).map_err(at)?;
-        builds.add(session, &mut packer, service, &mut request).await.map_err(at)?;
-        packer.mount(session, service, &mut request).await.map_err(at)?;
+        builds.add(cli, &mut packer, service, &mut request).await.map_err(at)?;
+        packer.mount(cli, service, &mut request).await.map_err(at)?;
         for variable in request.secrets.iter().filter_map(|secret| secret.variable.as_ref()) {
             packer.note(format!("`docker inspect` shows the secret in the variable {variable} of {name}"));
         }

@@ -15,15 +15,12 @@ use crate::cli::scale::ResizeArgs;
 use crate::cli::stats::StatsArgs;
 
 /// This folder's project, if all names are its services, and none is a container.
-pub(in crate::cli) async fn own_services(
-    session: &mut CliContext<'_>,
-    names: &[String],
-) -> Option<ProjectView> {
-    let (own, _) = of_folder(session).await?;
+pub(in crate::cli) async fn own_services(cli: &mut CliContext<'_>, names: &[String]) -> Option<ProjectView> {
+    let (own, _) = of_folder(cli).await?;
     if names.is_empty() || !names.iter().all(|name| has_service(&own, name)) {
         return None;
     }
-    let listed = session.client.list_containers(None).await.ok()?.containers;
+    let listed = cli.client.list_containers(None).await.ok()?.containers;
     let mut others = listed.iter().filter(|listed| {
         own.services.iter().flat_map(|service| &service.containers).all(|it| it.name != listed.name)
     });
@@ -31,17 +28,17 @@ pub(in crate::cli) async fn own_services(
     (!is_taken).then_some(own)
 }
 
-pub(in crate::cli) async fn copy(session: &mut CliContext<'_>, args: CopyArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn copy(cli: &mut CliContext<'_>, args: CopyArgs) -> Result<(), CliError> {
     let place = in_container(&args.from).or(in_container(&args.to));
     let names = Vec::from_iter(place.map(|(name, _)| name.to_owned()));
-    if args.on.is_none() && own_services(session, &names).await.is_some() {
-        return Box::pin(short_form(session, &["cp", "--", &args.from, &args.to])).await;
+    if args.on.is_none() && own_services(cli, &names).await.is_some() {
+        return Box::pin(short_form(cli, &["cp", "--", &args.from, &args.to])).await;
     }
-    crate::cli::copy::copy(session, args).await
+    crate::cli::copy::copy(cli, args).await
 }
 
-pub(in crate::cli) async fn stats(session: &mut CliContext<'_>, mut args: StatsArgs) -> Result<(), CliError> {
-    if let Some(own) = own_services(session, &args.names).await {
+pub(in crate::cli) async fn stats(cli: &mut CliContext<'_>, mut args: StatsArgs) -> Result<(), CliError> {
+    if let Some(own) = own_services(cli, &args.names).await {
         let services = own.services.into_iter().filter(|service| args.names.contains(&service.name));
         let containers = Vec::from_iter(services.flat_map(|service| service.containers).map(|it| it.name));
         // No names would mean all containers of the fleet.
@@ -49,31 +46,31 @@ pub(in crate::cli) async fn stats(session: &mut CliContext<'_>, mut args: StatsA
             args.names = containers;
         }
     }
-    crate::cli::stats::stats(session, args).await
+    crate::cli::stats::stats(cli, args).await
 }
 
 pub(in crate::cli) async fn remove_containers(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     args: RemoveArgs,
 ) -> Result<(), CliError> {
-    if args.containers.on.is_some() || own_services(session, &args.containers.names).await.is_none() {
-        return containers::remove(session, args).await;
+    if args.containers.on.is_some() || own_services(cli, &args.containers.names).await.is_none() {
+        return containers::remove(cli, args).await;
     }
     let mut words = if args.force { vec!["rm", "--force"] } else { vec!["rm"] };
     words.extend(args.containers.names.iter().map(String::as_str));
-    Box::pin(short_form(session, &words)).await
+    Box::pin(short_form(cli, &words)).await
 }
 
-pub(in crate::cli) async fn resize(session: &mut CliContext<'_>, args: ResizeArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn resize(cli: &mut CliContext<'_>, args: ResizeArgs) -> Result<(), CliError> {
     // A run that waits for a host or an image has no container.
-    let is_service = own_services(session, std::slice::from_ref(&args.run)).await.is_some()
+    let is_service = own_services(cli, std::slice::from_ref(&args.run)).await.is_some()
         && matches!(
-            session.client.inspect_run(&args.run).await,
+            cli.client.inspect_run(&args.run).await,
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound
         );
     if !is_service {
-        return crate::cli::scale::resize(session, args).await;
+        return crate::cli::scale::resize(cli, args).await;
     }
     let scale = format!("{}={}", args.run, args.copies);
-    Box::pin(short_form(session, &["scale", "--no-deps", &scale])).await
+    Box::pin(short_form(cli, &["scale", "--no-deps", &scale])).await
 }

@@ -16,22 +16,22 @@ use crate::cli::error::{CliError, Exit};
 use crate::cli::streams::{self, ExecArgs};
 
 pub(super) async fn means_a_project(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     first: Option<&String>,
 ) -> Result<bool, CliError> {
     let Some(name) = first else { return Ok(true) };
-    if of_folder(session).await.is_some_and(|(own, _)| has_service(&own, name)) {
+    if of_folder(cli).await.is_some_and(|(own, _)| has_service(&own, name)) {
         return Ok(true);
     }
     // A project's group may have no quorum, and containers must be reachable then.
-    let listed = session.client.list_containers(None).await.unwrap_or_default().containers;
+    let listed = cli.client.list_containers(None).await.unwrap_or_default().containers;
     let is_container = listed.iter().any(|it| it.name.split('.').next() == Some(name) || it.name == *name);
-    Ok(!is_container && last_known(session, name).await.is_ok())
+    Ok(!is_container && last_known(cli, name).await.is_ok())
 }
 
 /// The project and the services that have containers with these names, such as `shop-web`.
-async fn of_containers(session: &CliContext<'_>, names: &[String]) -> Option<(String, Vec<String>)> {
-    session.client.list_projects().await.ok()?.into_iter().find_map(|project| {
+async fn of_containers(cli: &CliContext<'_>, names: &[String]) -> Option<(String, Vec<String>)> {
+    cli.client.list_projects().await.ok()?.into_iter().find_map(|project| {
         let service = |name: &String| {
             let is_named = |it: &&ServiceView| {
                 *name == format!("{}-{}", project.name, it.name)
@@ -45,15 +45,15 @@ async fn of_containers(session: &CliContext<'_>, names: &[String]) -> Option<(St
 
 /// Returns whether the names have meant a project.
 async fn change(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     change: Change,
     args: &ContainersArgs,
     has_grace: bool,
 ) -> Result<bool, CliError> {
     let mut names = args.names.clone();
-    let meant = match means_a_project(session, names.first()).await? {
-        true => Some((take_project(session, &mut names).await?, names)),
-        false if change == Change::Restart && args.on.is_none() => of_containers(session, &names).await,
+    let meant = match means_a_project(cli, names.first()).await? {
+        true => Some((take_project(cli, &mut names).await?, names)),
+        false if change == Change::Restart && args.on.is_none() => of_containers(cli, &names).await,
         false => None,
     };
     let Some(meant) = meant else { return Ok(false) };
@@ -66,7 +66,7 @@ async fn change(
     }
     let changed = longshore_api::timer::within(
         args.how.timeout(),
-        Box::pin(change.run(session, meant, args.how.format(), args.how.is_detached())),
+        Box::pin(change.run(cli, meant, args.how.format(), args.how.is_detached())),
     )
     .await;
     changed
@@ -77,57 +77,47 @@ async fn change(
         .map(|()| true)
 }
 
-pub(in crate::cli) async fn restart(session: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
-    if change(session, Change::Restart, &args.containers, args.grace.is_some()).await? {
+pub(in crate::cli) async fn restart(cli: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
+    if change(cli, Change::Restart, &args.containers, args.grace.is_some()).await? {
         Ok(())
     } else {
-        containers::restart::restart(session, args).await
+        containers::restart::restart(cli, args).await
     }
 }
 
-pub(in crate::cli) async fn stop(session: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
-    if change(session, Change::Stop, &args.containers, args.grace.is_some()).await? {
+pub(in crate::cli) async fn stop(cli: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
+    if change(cli, Change::Stop, &args.containers, args.grace.is_some()).await? {
         Ok(())
     } else {
-        containers::stop(session, args).await
+        containers::stop(cli, args).await
     }
 }
 
-pub(in crate::cli) async fn start(
-    session: &mut CliContext<'_>,
-    args: ContainersArgs,
-) -> Result<(), CliError> {
-    if change(session, Change::Start, &args, false).await? {
-        Ok(())
-    } else {
-        containers::start(session, args).await
-    }
+pub(in crate::cli) async fn start(cli: &mut CliContext<'_>, args: ContainersArgs) -> Result<(), CliError> {
+    if change(cli, Change::Start, &args, false).await? { Ok(()) } else { containers::start(cli, args).await }
 }
 
-pub(in crate::cli) async fn exec(session: &mut CliContext<'_>, mut args: ExecArgs) -> Result<(), CliError> {
-    if args.index.is_some() || means_a_project(session, Some(&args.name)).await? {
+pub(in crate::cli) async fn exec(cli: &mut CliContext<'_>, mut args: ExecArgs) -> Result<(), CliError> {
+    if args.index.is_some() || means_a_project(cli, Some(&args.name)).await? {
         if !args.interactive && !args.tty {
-            let usual = AttachOptions::implied(session.terminal);
+            let usual = AttachOptions::implied(cli.terminal);
             args.interactive = usual.input;
             args.tty = usual.terminal;
         }
-        exec_in_service(session, args).await
+        exec_in_service(cli, args).await
     } else {
-        streams::exec(session, args).await
+        streams::exec(cli, args).await
     }
 }
 
-pub(super) async fn exec_in_service(
-    session: &mut CliContext<'_>,
-    mut args: ExecArgs,
-) -> Result<(), CliError> {
+pub(super) async fn exec_in_service(cli: &mut CliContext<'_>, mut args: ExecArgs) -> Result<(), CliError> {
     args.command.insert(0, args.name.clone());
-    let project = take_project(session, &mut args.command).await?;
-    let view = last_known(session, &project).await?;
+    let project = take_project(cli, &mut args.command).await?;
+    let view = last_known(cli, &project).await?;
     let name = args.command.remove(0);
     let container = running_container(&view, &name, args.index, args.on.as_deref())?;
     (args.name, args.on, args.index) = (container.name.clone(), Some(container.node.clone()), None);
-    streams::exec(session, args).await
+    streams::exec(cli, args).await
 }
 
 /// The healthiest container of a service. `index` counts from 1.
@@ -162,18 +152,15 @@ pub(super) fn running_container<'a>(
 }
 
 /// What a script reads does not depend on its folder.
-pub(in crate::cli) async fn ps(session: &mut CliContext<'_>, args: PsArgs) -> Result<(), CliError> {
+pub(in crate::cli) async fn ps(cli: &mut CliContext<'_>, args: PsArgs) -> Result<(), CliError> {
     let is_plain = !args.all && args.engines.on.is_none() && !args.engines.list.quiet;
-    let own =
-        if is_plain && args.engines.list.format == Format::Table { of_folder(session).await } else { None };
+    let own = if is_plain && args.engines.list.format == Format::Table { of_folder(cli).await } else { None };
     let Some((view, _)) =
         own.filter(|(view, folder)| !view.services.is_empty() && check_origin(view, folder).is_ok())
     else {
-        return engines::ps(session, args).await;
+        return engines::ps(cli, args).await;
     };
-    session.show(Format::Table, &view, show::container_table)?;
-    session
-        .terminal
-        .report(&format!("only those of {}; `longshore ps --all` lists all containers\n", view.name));
+    cli.show(Format::Table, &view, show::container_table)?;
+    cli.terminal.report(&format!("only those of {}; `longshore ps --all` lists all containers\n", view.name));
     Ok(())
 }

@@ -280,11 +280,11 @@ pub(in crate::cli) struct LsArgs {
     list: ListArgs,
 }
 
-pub(in crate::cli) async fn ls(session: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
-    match show_projects(session, args).await {
+pub(in crate::cli) async fn ls(cli: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
+    match show_projects(cli, args).await {
         Err(error) if error.exit == Exit::NoQuorum => {
-            for way in ways_back(&session.client).await {
-                session.terminal.report(&format!("{way}\n"));
+            for way in ways_back(&cli.client).await {
+                cli.terminal.report(&format!("{way}\n"));
             }
             // An error without a message only sets the exit code of a stale listing.
             let hint = "`longshore status` names the missing hosts, and has the command for each project";
@@ -294,39 +294,35 @@ pub(in crate::cli) async fn ls(session: &mut CliContext<'_>, args: LsArgs) -> Re
     }
 }
 
-async fn show_projects(
-    session: &mut CliContext<'_>,
-    LsArgs { project, list }: LsArgs,
-) -> Result<(), CliError> {
+async fn show_projects(cli: &mut CliContext<'_>, LsArgs { project, list }: LsArgs) -> Result<(), CliError> {
     let lines =
         |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();
     if let Some(name) = project {
-        let view = present_or_last_known(session, &name).await?;
+        let view = present_or_last_known(cli, &name).await?;
         let has_line = !list.quiet && !output::is_json(list.format) && !view.stale;
-        let line =
-            if has_line { super::protection::line(&session.client, &name).await } else { String::new() };
+        let line = if has_line { super::protection::line(&cli.client, &name).await } else { String::new() };
         match list.quiet {
-            true => session
-                .print(&lines(&mut view.services.iter().flat_map(|it| &it.containers).map(|it| &it.name)))?,
-            false => session.show(list.format, &view, |view, colour| containers(view, colour) + &line)?,
+            true => {
+                cli.print(&lines(&mut view.services.iter().flat_map(|it| &it.containers).map(|it| &it.name)))?
+            }
+            false => cli.show(list.format, &view, |view, colour| containers(view, colour) + &line)?,
         }
         return check_current(&[view]);
     }
-    let views = session.client.list_projects().await?;
+    let views = cli.client.list_projects().await?;
     let has_table = !list.quiet && !output::is_json(list.format) && !views.is_empty();
-    let losses =
-        if has_table { super::protection::host_losses(&session.client).await } else { BTreeMap::new() };
+    let losses = if has_table { super::protection::host_losses(&cli.client).await } else { BTreeMap::new() };
     match list.quiet {
-        true => session.print(&lines(&mut views.iter().map(|view| &view.name)))?,
-        false => session.show(list.format, &views, |views, colour| projects(views, &losses, colour))?,
+        true => cli.print(&lines(&mut views.iter().map(|view| &view.name)))?,
+        false => cli.show(list.format, &views, |views, colour| projects(views, &losses, colour))?,
     }
     check_current(&views)
 }
 
-async fn present_or_last_known(session: &CliContext<'_>, name: &str) -> Result<ProjectView, CliError> {
-    match session.client.inspect_project(name).await.map_err(CliError::from) {
+async fn present_or_last_known(cli: &CliContext<'_>, name: &str) -> Result<ProjectView, CliError> {
+    match cli.client.inspect_project(name).await.map_err(CliError::from) {
         Err(error) if error.exit == Exit::NoQuorum => {
-            let listed = session.client.list_projects().await.unwrap_or_default();
+            let listed = cli.client.list_projects().await.unwrap_or_default();
             listed.into_iter().find(|view| view.name == name).ok_or(error)
         }
         found => found,

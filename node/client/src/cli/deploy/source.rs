@@ -139,25 +139,25 @@ pub(in crate::cli) fn own_project(terminal: &mut Terminal) -> Option<(String, Pa
 
 /// Refuses a project that only shares its name with a folder. Other errors are the command's to report.
 pub(in crate::cli) async fn check_implied(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     name: &str,
     folder: &Path,
 ) -> Result<(), CliError> {
-    match super::last_known(session, name).await {
+    match super::last_known(cli, name).await {
         Ok(known) => check_origin(&known, folder),
         Err(_) => Ok(()),
     }
 }
 
 /// The project of the working folder with that folder, if the fleet has one of its name.
-pub(super) async fn of_folder(session: &mut CliContext<'_>) -> Option<(ProjectView, PathBuf)> {
-    let (name, folder) = own_project(session.terminal)?;
-    Some((super::last_known(session, &name).await.ok()?, folder))
+pub(super) async fn of_folder(cli: &mut CliContext<'_>) -> Option<(ProjectView, PathBuf)> {
+    let (name, folder) = own_project(cli.terminal)?;
+    Some((super::last_known(cli, &name).await.ok()?, folder))
 }
 
 /// The project with this name, or else that of the working folder.
 pub(in crate::cli) async fn project_or_own(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: Option<String>,
 ) -> Result<String, CliError> {
     if let Some(name) = name {
@@ -165,20 +165,20 @@ pub(in crate::cli) async fn project_or_own(
     }
     let unnamed = CliError::new(Exit::Usage, "this folder has no compose file that can be read")
         .hint("name a project; `longshore ls` lists them");
-    let (name, folder) = SourceArgs::default().locate(session.terminal).map_err(|_| unnamed)?;
-    check_origin(&session.client.inspect_project(&name).await?, &folder).map(|()| name)
+    let (name, folder) = SourceArgs::default().locate(cli.terminal).map_err(|_| unnamed)?;
+    check_origin(&cli.client.inspect_project(&name).await?, &folder).map(|()| name)
 }
 
 /// Takes the project from `[PROJECT] [SERVICE]...`. Without one, the services are this folder's.
 pub(super) async fn take_project(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     words: &mut Vec<String>,
 ) -> Result<String, CliError> {
-    let Some(first) = words.first() else { return project_or_own(session, None).await };
+    let Some(first) = words.first() else { return project_or_own(cli, None).await };
     // A service often has the name of its project.
     let is_project =
         |own: &ProjectView| own.name == *first && words.get(1).is_some_and(|it| has_service(own, it));
-    match of_folder(session).await.filter(|(own, _)| has_service(own, first) && !is_project(own)) {
+    match of_folder(cli).await.filter(|(own, _)| has_service(own, first) && !is_project(own)) {
         Some((own, folder)) => check_origin(&own, &folder).map(|()| own.name),
         None => Ok(words.remove(0)),
     }

@@ -103,38 +103,38 @@ impl Awaited {
 }
 
 /// `images`: the name and the key of each. Ctrl-C ends the wait.
-pub(super) async fn wait_for(session: &mut CliContext<'_>, images: Vec<(String, String)>) {
-    let (client, began) = (session.client.clone().with_reply_timeout(REPLY_TIMEOUT), Instant::now());
+pub(super) async fn wait_for(cli: &mut CliContext<'_>, images: Vec<(String, String)>) {
+    let (client, began) = (cli.client.clone().with_reply_timeout(REPLY_TIMEOUT), Instant::now());
     let awaited =
         |(name, key)| Awaited { name, key, transfers: Vec::new(), changed_at: began, shown_at: began };
     let mut left = Vec::from_iter(images.into_iter().map(awaited));
     loop {
         for mut image in std::mem::take(&mut left) {
-            if image.look(&client, session.terminal).await {
+            if image.look(&client, cli.terminal).await {
                 left.push(image);
             }
         }
         if left.iter().all(Awaited::is_stuck) || began.elapsed() > WAIT_MAX {
             break;
         }
-        if Runtime::timeout(POLL, &mut session.interrupt).await.is_ok() {
-            session.interrupt = Box::pin(std::future::ready(()));
+        if Runtime::timeout(POLL, &mut cli.interrupt).await.is_ok() {
+            cli.interrupt = Box::pin(std::future::ready(()));
             break;
         }
     }
     for image in left {
-        session.terminal.report(&warning(&image.name, "has no second copy yet, and the fleet keeps trying"));
+        cli.terminal.report(&warning(&image.name, "has no second copy yet, and the fleet keeps trying"));
     }
 }
 
 /// Waits for the images of a project's present version.
-pub(in crate::cli) async fn wait_for_project(session: &mut CliContext<'_>, project: &str) {
-    let client = session.client.clone().with_reply_timeout(REPLY_TIMEOUT);
+pub(in crate::cli) async fn wait_for_project(cli: &mut CliContext<'_>, project: &str) {
+    let client = cli.client.clone().with_reply_timeout(REPLY_TIMEOUT);
     match client.list_stored_images(&StoredImageQuery { project: Some(project.to_owned()) }).await {
         Ok(mut images) => {
             images.retain(|image| image.platforms.is_empty() || image.platforms.iter().any(|it| !it.safe));
-            wait_for(session, images.into_iter().map(|image| (image.name, image.key)).collect()).await;
+            wait_for(cli, images.into_iter().map(|image| (image.name, image.key)).collect()).await;
         }
-        Err(error) => session.terminal.report(&unknown(&format!("the images of {project}"), &error)),
+        Err(error) => cli.terminal.report(&unknown(&format!("the images of {project}"), &error)),
     }
 }

@@ -129,35 +129,31 @@ fn table(all: &[StoredImageView], colour: bool) -> String {
     output::table(&["NAME", "ORIGIN", "PLATFORM", "SIZE", "HOLDERS", "NEEDED BY"], rows, colour)
 }
 
-async fn ls(session: &mut CliContext<'_>, project: Option<String>, list: ListArgs) -> Result<(), CliError> {
+async fn ls(cli: &mut CliContext<'_>, project: Option<String>, list: ListArgs) -> Result<(), CliError> {
     let query = StoredImageQuery { project };
-    let all = session.client.list_stored_images(&query).await.map_err(request_error)?;
+    let all = cli.client.list_stored_images(&query).await.map_err(request_error)?;
     if let Some(project) = query.project.filter(|_| all.is_empty()) {
         // An empty list would hide a mistyped name.
-        session.client.inspect_project(&project).await?;
+        cli.client.inspect_project(&project).await?;
     }
     if list.quiet {
-        return session.print(&String::from_iter(all.iter().map(|it| format!("{}\n", it.name))));
+        return cli.print(&String::from_iter(all.iter().map(|it| format!("{}\n", it.name))));
     }
-    session.show(list.format, &all, |all, colour| table(all, colour))?;
+    cli.show(list.format, &all, |all, colour| table(all, colour))?;
     for image in &all {
         for why in image.platforms.iter().filter_map(|it| it.error.as_ref()) {
             let (name, why) = (shortened(&image.name), output::one_line(why));
-            session.terminal.report(&format!("warning: {name} has no copy for a failover: {why}\n"));
+            cli.terminal.report(&format!("warning: {name} has no copy for a failover: {why}\n"));
         }
     }
     Ok(())
 }
 
 /// Goes on after a failure, as `docker image rm` does.
-async fn remove(
-    session: &mut CliContext<'_>,
-    names: Vec<String>,
-    named: Option<String>,
-) -> Result<(), CliError> {
+async fn remove(cli: &mut CliContext<'_>, names: Vec<String>, named: Option<String>) -> Result<(), CliError> {
     let (mut failure, mut has_removed) = (None, false);
     for name in names {
-        match session
+        match cli
             .client
             .remove_stored_image(&ImageRemoval { name, untag: false, session: named.clone() })
             .await
@@ -168,13 +164,11 @@ async fn remove(
                     "" => "removed".to_owned(),
                     users => format!("untagged; its image stays while it is needed by: {users}"),
                 };
-                session.print(&format!("{} is {done}\n", shortened(&image.name)))?;
+                cli.print(&format!("{} is {done}\n", shortened(&image.name)))?;
             }
             Err(error) => {
                 let error = CliError { request_id: None, ..request_error(error) };
-                session
-                    .terminal
-                    .report(&crate::cli::error::render_error(&error, session.terminal.stderr_colour));
+                cli.terminal.report(&crate::cli::error::render_error(&error, cli.terminal.stderr_colour));
                 failure = Some(error.exit);
             }
         }
@@ -190,14 +184,14 @@ fn pruned(all: &[StoredImageView], dry_run: bool) -> String {
     all.iter().map(|it| format!("{} {done}\n", shortened(&it.name))).collect()
 }
 
-pub(super) async fn image(session: &mut CliContext<'_>, command: ImageCommand) -> Result<(), CliError> {
+pub(super) async fn image(cli: &mut CliContext<'_>, command: ImageCommand) -> Result<(), CliError> {
     match command {
-        ImageCommand::Push(args) => push::push(session, args).await,
-        ImageCommand::Ls { project, list } => ls(session, project, list).await,
-        ImageCommand::Rm { names, session: named } => remove(session, names, named).await,
+        ImageCommand::Push(args) => push::push(cli, args).await,
+        ImageCommand::Ls { project, list } => ls(cli, project, list).await,
+        ImageCommand::Rm { names, session: named } => remove(cli, names, named).await,
         ImageCommand::Prune { dry_run, format } => {
-            let all = session.client.prune_images(&ImagePruning { dry_run }).await.map_err(request_error)?;
-            session.show(format.format, &all, |all, _| pruned(all, dry_run))
+            let all = cli.client.prune_images(&ImagePruning { dry_run }).await.map_err(request_error)?;
+            cli.show(format.format, &all, |all, _| pruned(all, dry_run))
         }
     }
 }

@@ -82,17 +82,17 @@ fn keep_platforms(
 }
 
 async fn read_archive(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     path: PathBuf,
     image: ImageReference,
 ) -> Result<Vec<SavedImage>, CliError> {
-    let (is_stdin, temporary) = (path.as_os_str() == "-", temporary_folder(&session.terminal.variables));
+    let (is_stdin, temporary) = (path.as_os_str() == "-", temporary_folder(&cli.terminal.variables));
     let shown = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
     let hint = format!("`docker save -o FILE {}` writes an archive", image.familiar());
-    if is_stdin && session.terminal.stdin_is_terminal {
+    if is_stdin && cli.terminal.stdin_is_terminal {
         return Err(CliError::new(Exit::Usage, "standard input is a terminal, not an archive").hint(hint));
     }
-    let mut stdin = std::mem::replace(&mut session.terminal.stdin, Box::new(io::empty()));
+    let mut stdin = std::mem::replace(&mut cli.terminal.stdin, Box::new(io::empty()));
     let read = Runtime::blocking(move || match is_stdin {
         true => images_named(&Archive::from_stream(&mut stdin, &temporary)?, &image),
         false => images_named(&Archive::open(&path, &temporary)?, &image),
@@ -103,7 +103,7 @@ async fn read_archive(
     })
 }
 
-pub(super) async fn push(session: &mut CliContext<'_>, args: PushArgs) -> Result<(), CliError> {
+pub(super) async fn push(cli: &mut CliContext<'_>, args: PushArgs) -> Result<(), CliError> {
     let parsed = args.name.trim().parse::<ImageReference>();
     let is_file = [".tar", ".gz", ".tgz", ".zst"].iter().any(|end| args.name.ends_with(end));
     if is_file && std::path::Path::new(&args.name).is_file() {
@@ -113,32 +113,32 @@ pub(super) async fn push(session: &mut CliContext<'_>, args: PushArgs) -> Result
     let image = parsed.map_err(|error| CliError::new(Exit::Usage, error.to_string()))?;
     let name = image.familiar();
     let wanted = match args.platforms.is_empty() {
-        true => session.client.list_nodes().await?.nodes.iter().filter_map(platform_of).collect(),
+        true => cli.client.list_nodes().await?.nodes.iter().filter_map(platform_of).collect(),
         false => args.platforms.iter().flat_map(|list| list.split(',')).map(Platform::new).collect(),
     };
     let mut images = match args.archive {
-        Some(path) => read_archive(session, path, image).await?,
+        Some(path) => read_archive(cli, path, image).await?,
         None => {
-            session.terminal.report(&format!("reading {name} from Docker\n"));
-            docker::save(&session.terminal.variables, &image).await?
+            cli.terminal.report(&format!("reading {name} from Docker\n"));
+            docker::save(&cli.terminal.variables, &image).await?
         }
     };
-    session.terminal.report(&keep_platforms(&mut images, &wanted, &name)?.unwrap_or_default());
-    let pushed = send(session, &name, images, args.session).await?;
-    copies::wait_for(session, vec![(name, pushed.image.clone())]).await;
-    session.show(args.format.format, &pushed, |pushed, _| format!("{}\n", pushed.image))
+    cli.terminal.report(&keep_platforms(&mut images, &wanted, &name)?.unwrap_or_default());
+    let pushed = send(cli, &name, images, args.session).await?;
+    copies::wait_for(cli, vec![(name, pushed.image.clone())]).await;
+    cli.show(args.format.format, &pushed, |pushed, _| format!("{}\n", pushed.image))
 }
 
 /// Returns when one node has the image. `project`: see [`ImagePush::session`].
 pub(in crate::cli) async fn send(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     images: Vec<SavedImage>,
     project: Option<String>,
 ) -> Result<PushedImage, CliError> {
     let configs = images.iter().map(|image| image.config.clone()).collect();
     let push = ImagePush { name: name.to_owned(), configs, session: project };
-    let patient = session.client.clone().with_reply_timeout(REPLY_TIMEOUT);
+    let patient = cli.client.clone().with_reply_timeout(REPLY_TIMEOUT);
     let missing = patient.missing_layers(&push).await.map_err(request_error)?.diff_ids;
     let all = BTreeSet::from_iter(images.iter().flat_map(|image| image.layers.keys()));
     let with_bytes = |diff_id: &&Sha256| match images.iter().find_map(|it| it.layers.get(diff_id)?.clone()) {
@@ -151,22 +151,22 @@ pub(in crate::cli) async fn send(
     let layers = all.iter().filter(|diff_id| missing.contains(&diff_id.to_string())).map(with_bytes);
     let layers = layers.collect::<Result<Vec<_>, _>>()?;
     let (count, mut sent_bytes) = (layers.len(), 0);
-    let bar = progress_bar(session, name, layers.iter().map(|(_, member)| member.bytes).sum());
+    let bar = progress_bar(cli, name, layers.iter().map(|(_, member)| member.bytes).sum());
     for (diff_id, member) in layers {
         if bar.is_hidden() {
             let size = output::bytes(member.bytes);
-            session.terminal.report(&format!("{name}: sending layer {} ({size})\n", diff_id.short()));
+            cli.terminal.report(&format!("{name}: sending layer {} ({size})\n", diff_id.short()));
         }
-        sent_bytes += send_layer(&session.client, diff_id, member, bar.clone()).await?;
+        sent_bytes += send_layer(&cli.client, diff_id, member, bar.clone()).await?;
     }
     bar.finish_and_clear();
     let (total, size) = (output::count(all.len(), "layer"), output::bytes(sent_bytes));
-    session.terminal.report(&format!("{name}: sent {count} of {total} ({size})\n"));
+    cli.terminal.report(&format!("{name}: sent {count} of {total} ({size})\n"));
     Ok(patient.push_image(&push).await?)
 }
 
-fn progress_bar(session: &CliContext<'_>, name: &str, bytes: u64) -> ProgressBar {
-    let is_shown = session.terminal.stderr_is_terminal;
+fn progress_bar(cli: &CliContext<'_>, name: &str, bytes: u64) -> ProgressBar {
+    let is_shown = cli.terminal.stderr_is_terminal;
     let target = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let template = "sending {msg} [{bar:24}] {bytes} of {total_bytes}";
     let style = ProgressStyle::with_template(template).expect("the template is well-formed");

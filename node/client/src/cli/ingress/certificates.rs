@@ -51,13 +51,13 @@ Examples:
     Root,
 }
 
-async fn renew(session: &mut CliContext<'_>, name: &str) -> Result<String, CliError> {
-    let (before, began) = (session.client.renew_certificate(name).await?, Instant::now());
-    session.terminal.report(&format!("getting a certificate for {}\n", before.name));
+async fn renew(cli: &mut CliContext<'_>, name: &str) -> Result<String, CliError> {
+    let (before, began) = (cli.client.renew_certificate(name).await?, Instant::now());
+    cli.terminal.report(&format!("getting a certificate for {}\n", before.name));
     while began.elapsed() < RENEWAL_TIMEOUT {
         Runtime::sleep(POLL).await;
         let Some(now) =
-            session.client.inspect_ingress().await?.names.into_iter().find(|it| it.name == before.name)
+            cli.client.inspect_ingress().await?.names.into_iter().find(|it| it.name == before.name)
         else {
             break;
         };
@@ -89,7 +89,7 @@ fn missing_issuer(file: &str) -> Option<String> {
     missing.map(|issuer| printable(&issuer.to_string()))
 }
 
-pub(super) async fn run(session: &mut CliContext<'_>, command: CertCommand) -> Result<(), CliError> {
+pub(super) async fn run(cli: &mut CliContext<'_>, command: CertCommand) -> Result<(), CliError> {
     let said = match command {
         CertCommand::Add { chain, key } => {
             // Together, so that their order does not matter.
@@ -100,27 +100,27 @@ pub(super) async fn run(session: &mut CliContext<'_>, command: CertCommand) -> R
                 .collect::<Result<Vec<_>, _>>()?
                 .join("\n");
             let new = NewSiteCertificate { chain: both.clone(), key: both };
-            let added = session.client.add_certificate(&new).await?;
+            let added = cli.client.add_certificate(&new).await?;
             if let Some(issuer) = missing_issuer(&new.chain) {
-                session.terminal.report(&format!(
+                cli.terminal.report(&format!(
                     "warning: the file lacks the certificate of the issuer {issuer}; unless clients trust that \
                      one itself, add the full chain, such as fullchain.pem\n"
                 ));
             }
             format!("added {}", show::certificate(&added))
         }
-        CertCommand::Rm { name } => session
+        CertCommand::Rm { name } => cli
             .client
             .remove_certificate(&name)
             .await?
             .iter()
             .map(|it| format!("removed {}", show::certificate(it)))
             .collect(),
-        CertCommand::Renew { name } => renew(session, &name).await?,
-        CertCommand::Root => session.client.inspect_ingress().await?.root.ok_or_else(|| {
+        CertCommand::Renew { name } => renew(cli, &name).await?,
+        CertCommand::Root => cli.client.inspect_ingress().await?.root.ok_or_else(|| {
             CliError::new(Exit::Failed, "the fleet has no local authority yet")
                 .hint("it creates one for its first name such as shop.internal; see `longshore ingress ls`")
         })?,
     };
-    session.print(&said)
+    cli.print(&said)
 }

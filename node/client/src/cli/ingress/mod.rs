@@ -132,27 +132,27 @@ fn read_text(path: &Path) -> Result<String, CliError> {
     longshore_api::config::text::decode(&bytes).map(str::to_owned).map_err(|error| wrong(error.to_string()))
 }
 
-async fn set(session: &mut CliContext<'_>, args: SetArgs) -> Result<(), CliError> {
+async fn set(cli: &mut CliContext<'_>, args: SetArgs) -> Result<(), CliError> {
     let SetArgs { acme, accept_terms, email, trust, ports, float, .. } = args;
     let [acme_ca, eab] = [args.acme_ca, args.eab_file].map(|path| path.as_deref().map(read_text).transpose());
     let edit = IngressEdit { acme, accept_terms, acme_ca: acme_ca?, eab: eab?, trust, ports, float };
     let settings = match email {
-        Some(_) => session.client.change_ingress_settings(&IngressChange::new(edit, email)).await?,
-        None => session.client.edit_ingress(&edit).await?,
+        Some(_) => cli.client.change_ingress_settings(&IngressChange::new(edit, email)).await?,
+        None => cli.client.edit_ingress(&edit).await?,
     };
 
     if let Some(subnet) = settings.trust.iter().find(|subnet| covers_subnet(subnet, A_BRIDGE)) {
-        session.terminal.report(&format!(
+        cli.terminal.report(&format!(
             "warning: {subnet} has the containers of all projects, so each can pass any `allow`; \
              trust only the proxy, with --trust PROJECT/SERVICE\n"
         ));
     }
-    session.show(args.format.format, &settings, |it, _| show::settings(it))
+    cli.show(args.format.format, &settings, |it, _| show::settings(it))
 }
 
-async fn check(session: &mut CliContext<'_>, name: &str, format: FormatArgs) -> Result<(), CliError> {
-    let all = session.client.check_domain(name).await?;
-    session.show(format.format, &all, |all, _| show::addresses(all))?;
+async fn check(cli: &mut CliContext<'_>, name: &str, format: FormatArgs) -> Result<(), CliError> {
+    let all = cli.client.check_domain(name).await?;
+    cli.show(format.format, &all, |all, _| show::addresses(all))?;
     let (message, hint) = match all.iter().find(|it| it.error.is_some()) {
         _ if all.is_empty() => {
             (format!("{name} does not resolve"), "give it an A or AAAA record with the address of a host")
@@ -167,55 +167,55 @@ async fn check(session: &mut CliContext<'_>, name: &str, format: FormatArgs) -> 
 }
 
 async fn requests_of(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     project: &str,
     query: &AccessLogQuery,
 ) -> Result<AccessLogDetails, ClientError> {
-    match session.client.access_log_details(project, query).await {
+    match cli.client.access_log_details(project, query).await {
         // The node is older than release 0.28.0, or else the plain request gets the same error.
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => {
-            let AccessLogView { requests, silent } = session.client.access_log(project, query).await?;
+            let AccessLogView { requests, silent } = cli.client.access_log(project, query).await?;
             Ok(AccessLogDetails::new(requests.into_iter().map(LoggedRequestDetails::new).collect(), silent))
         }
         log => log,
     }
 }
 
-pub(super) async fn ingress(session: &mut CliContext<'_>, command: IngressCommand) -> Result<(), CliError> {
+pub(super) async fn ingress(cli: &mut CliContext<'_>, command: IngressCommand) -> Result<(), CliError> {
     match command {
-        IngressCommand::Ls(args) => match session.client.inspect_ingress().await? {
+        IngressCommand::Ls(args) => match cli.client.inspect_ingress().await? {
             view if args.quiet => {
-                session.print(&String::from_iter(view.names.iter().map(|it| format!("{}\n", it.name))))
+                cli.print(&String::from_iter(view.names.iter().map(|it| format!("{}\n", it.name))))
             }
-            view => session.show(args.format, &view, show::names),
+            view => cli.show(args.format, &view, show::names),
         },
-        IngressCommand::Set(args) => set(session, args).await,
-        IngressCommand::Check { name, format } => check(session, &name, format).await,
-        IngressCommand::Cert(command) => certificates::run(session, command).await,
+        IngressCommand::Set(args) => set(cli, args).await,
+        IngressCommand::Check { name, format } => check(cli, &name, format).await,
+        IngressCommand::Cert(command) => certificates::run(cli, command).await,
         IngressCommand::Pause { project, page } => {
             let (page, project) = (
                 page.as_deref().map(read_text).transpose()?.unwrap_or_default(),
-                project_or_own(session, project).await?,
+                project_or_own(cli, project).await?,
             );
-            session.client.pause_ingress(&project, &IngressPause { page }).await?;
-            session.print(&format!(
+            cli.client.pause_ingress(&project, &IngressPause { page }).await?;
+            cli.print(&format!(
                 "the names of {project} are paused until `longshore ingress resume {project}`\n"
             ))
         }
         IngressCommand::Resume { project } => {
-            let project = project_or_own(session, project).await?;
-            session.client.resume_ingress(&project).await?;
-            session.print(&format!("the names of {project} are served\n"))
+            let project = project_or_own(cli, project).await?;
+            cli.client.resume_ingress(&project).await?;
+            cli.print(&format!("the names of {project} are served\n"))
         }
         IngressCommand::Logs { project, unrouted, tail, format } => {
             let query = AccessLogQuery { tail: Some(tail) };
             let log = if unrouted {
-                session.client.unrouted_requests(&query).await?
+                cli.client.unrouted_requests(&query).await?
             } else {
-                let project = project_or_own(session, project).await?;
-                requests_of(session, &project, &query).await?
+                let project = project_or_own(cli, project).await?;
+                requests_of(cli, &project, &query).await?
             };
-            session.show(format.format, &log, show::requests)?;
+            cli.show(format.format, &log, show::requests)?;
             let lacking = || {
                 CliError::new(
                     Exit::Partial,

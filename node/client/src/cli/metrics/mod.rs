@@ -58,11 +58,11 @@ pub(super) fn print_files(
     Ok(None)
 }
 
-pub(super) async fn metrics(session: &mut CliContext<'_>, args: MetricsArgs) -> Result<(), CliError> {
+pub(super) async fn metrics(cli: &mut CliContext<'_>, args: MetricsArgs) -> Result<(), CliError> {
     let path = args.node.map_or("/metrics".to_owned(), |node| format!("/v1/nodes/{}/metrics", encode(&node)));
     let path = if args.core { format!("{path}?set=core") } else { path };
-    let text = session.client.document(&path).await?;
-    session.terminal.print(&String::from_utf8_lossy(&text))
+    let text = cli.client.document(&path).await?;
+    cli.terminal.print(&String::from_utf8_lossy(&text))
 }
 
 fn configuration(port: u16) -> String {

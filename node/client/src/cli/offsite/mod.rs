@@ -42,28 +42,28 @@ impl Operator for AtTerminal<'_> {
     }
 }
 
-pub(super) fn patient(session: &CliContext<'_>) -> longshore_api::client::Client {
-    session.client.clone().with_reply_timeout(REPLY_TIMEOUT)
+pub(super) fn patient(cli: &CliContext<'_>) -> longshore_api::client::Client {
+    cli.client.clone().with_reply_timeout(REPLY_TIMEOUT)
 }
 
 pub(super) async fn list_points(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     target: &str,
     name: Option<String>,
     list: ListArgs,
 ) -> Result<(), CliError> {
-    let all = patient(session).list_target_points(target, &TargetPointsQuery { session: name }).await?;
-    show_points(session, &all, list)
+    let all = patient(cli).list_target_points(target, &TargetPointsQuery { session: name }).await?;
+    show_points(cli, &all, list)
 }
 
 pub(super) fn show_points(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     all: &[TargetPointView],
     list: ListArgs,
 ) -> Result<(), CliError> {
     match list.quiet {
-        true => session.print(&all.iter().map(|point| format!("{}\n", point.id)).collect::<String>()),
-        false => session.show(list.format, &all, |all, colour| render::points(all, colour)),
+        true => cli.print(&all.iter().map(|point| format!("{}\n", point.id)).collect::<String>()),
+        false => cli.show(list.format, &all, |all, colour| render::points(all, colour)),
     }
 }
 
@@ -81,41 +81,41 @@ fn passed_over(all: &[&TargetPointView], chosen: &TargetPointView) -> Vec<String
 
 /// The point with this id, or the newest one of the session with this name.
 async fn choose(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     target: &str,
     name: &str,
     agrees: bool,
 ) -> Result<TargetPointView, CliError> {
     let query = TargetPointsQuery { session: (!name.starts_with("pt-")).then(|| name.to_owned()) };
-    let all = patient(session).list_target_points(target, &query).await?;
+    let all = patient(cli).list_target_points(target, &query).await?;
     let meant = Vec::from_iter(all.iter().filter(|point| point.id == name || point.session == name));
     let point = meant.iter().max_by_key(|point| (point.current, point.taken_at_ms)).ok_or_else(|| {
         CliError::new(Exit::Failed, format!("the target {target} has no recovery point of {name}"))
             .hint(format!("see `longshore point ls --target {target}`"))
     })?;
-    AtTerminal { terminal: session.terminal, agrees }.weigh(&passed_over(&meant, point))?;
+    AtTerminal { terminal: cli.terminal, agrees }.weigh(&passed_over(&meant, point))?;
     Ok(TargetPointView::clone(point))
 }
 
 /// Imports the point that [`choose`] finds. Returns the id that it has in the fleet.
 pub(super) async fn fetch_named(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     target: &str,
     name: &str,
     agrees: bool,
 ) -> Result<String, CliError> {
-    let point = choose(session, target, name, agrees).await?;
-    import(session, target, &point).await
+    let point = choose(cli, target, name, agrees).await?;
+    import(cli, target, &point).await
 }
 
 /// The same, but an earlier import counts, so that browsing a point downloads and pins it once.
 pub(super) async fn fetch_once(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     target: &str,
     name: &str,
 ) -> Result<String, CliError> {
-    let point = choose(session, target, name, true).await?;
-    let present = match session.client.list_points(&point.session).await {
+    let point = choose(cli, target, name, true).await?;
+    let present = match cli.client.list_points(&point.session).await {
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Vec::new(),
         present => present?,
     };
@@ -123,49 +123,41 @@ pub(super) async fn fetch_once(
         |it: &PointView| it.taken_at_ms == point.taken_at_ms && it.id != point.id && !it.damaged;
     match present.into_iter().find(is_its_import) {
         Some(earlier) => Ok(earlier.id),
-        None => import(session, target, &point).await,
+        None => import(cli, target, &point).await,
     }
 }
 
-async fn import(
-    session: &mut CliContext<'_>,
-    target: &str,
-    point: &TargetPointView,
-) -> Result<String, CliError> {
-    let id = fetch(session, target, point).await?;
-    report_import(session, point, &id);
+async fn import(cli: &mut CliContext<'_>, target: &str, point: &TargetPointView) -> Result<String, CliError> {
+    let id = fetch(cli, target, point).await?;
+    report_import(cli, point, &id);
     Ok(id)
 }
 
-pub(super) fn report_import(session: &mut CliContext<'_>, point: &TargetPointView, id: &str) {
+pub(super) fn report_import(cli: &mut CliContext<'_>, point: &TargetPointView, id: &str) {
     let original = output::one_line(&point.id);
-    session.terminal.report(&format!(
+    cli.terminal.report(&format!(
         "{original} is imported as {id}, and stays until `longshore point pin --off {id}`\n"
     ));
 }
 
-async fn fetch(
-    session: &mut CliContext<'_>,
-    target: &str,
-    point: &TargetPointView,
-) -> Result<String, CliError> {
+async fn fetch(cli: &mut CliContext<'_>, target: &str, point: &TargetPointView) -> Result<String, CliError> {
     let TargetPointView { id, session: name, taken_at_ms, .. } = point.clone();
-    let plan = session.client.fetch_point(target, &PointFetch { session: name, id, taken_at_ms }).await?;
-    until_imported(session, plan).await
+    let plan = cli.client.fetch_point(target, &PointFetch { session: name, id, taken_at_ms }).await?;
+    until_imported(cli, plan).await
 }
 
 /// Returns the id that the point has in the fleet.
-pub(super) async fn until_imported(session: &mut CliContext<'_>, plan: JobPlan) -> Result<String, CliError> {
+pub(super) async fn until_imported(cli: &mut CliContext<'_>, plan: JobPlan) -> Result<String, CliError> {
     let job = plan.job.unwrap_or_default();
-    until_done(session, &plan.session, &job, &plan.session).await?;
+    until_done(cli, &plan.session, &job, &plan.session).await?;
     Ok(job.replacen("job", "pt", 1))
 }
 
 /// Fails at Ctrl-C.
-async fn pause(session: &mut CliContext<'_>) -> Result<(), CliError> {
+async fn pause(cli: &mut CliContext<'_>) -> Result<(), CliError> {
     tokio::select! {
         biased;
-        () = &mut session.interrupt => Err(CliError::quiet(Exit::Interrupted)),
+        () = &mut cli.interrupt => Err(CliError::quiet(Exit::Interrupted)),
         () = longshore_core::Runtime::sleep(std::time::Duration::from_millis(250)) => Ok(()),
     }
 }

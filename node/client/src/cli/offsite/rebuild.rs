@@ -113,17 +113,17 @@ pub(in crate::cli) fn rebuild(
         format!("{fleet}, is restored\n")
     })?;
     let query = &RebuildQuery { until_ms: args.at, session: None };
-    CliContext::of_this_host(&data_dir, terminal, async |session| {
-        start_node(session, &data_dir).await?;
-        check_mode(&session.client, args.rehearse).await?;
-        let view = match patient(session).inspect_rebuild(query).await {
+    CliContext::of_this_host(&data_dir, terminal, async |cli| {
+        start_node(cli, &data_dir).await?;
+        check_mode(&cli.client, args.rehearse).await?;
+        let view = match patient(cli).inspect_rebuild(query).await {
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => {
-                return session.print("The fleet runs here, and no rebuild is under way.\n");
+                return cli.print("The fleet runs here, and no rebuild is under way.\n");
             }
             view => view?,
         };
-        wait_for_hosts(session, args.hosts, service::check(&data_dir).is_ok()).await?;
-        bring_back(session, view, query, args.without_paths).await
+        wait_for_hosts(cli, args.hosts, service::check(&data_dir).is_ok()).await?;
+        bring_back(cli, view, query, args.without_paths).await
     })
 }
 
@@ -141,16 +141,16 @@ async fn check_mode(client: &Client, wants_rehearsal: bool) -> Result<(), CliErr
 }
 
 /// Under systemd if that can run it, and otherwise as a process that outlives this one.
-async fn start_node(session: &mut CliContext<'_>, data_dir: &Path) -> Result<(), CliError> {
+async fn start_node(cli: &mut CliContext<'_>, data_dir: &Path) -> Result<(), CliError> {
     let failed = |why: String| CliError::new(Exit::Failed, format!("cannot start the node: {why}"));
     let (log, mut child) = (data_dir.join(NODE_LOG), None::<Child>);
     let mut hint = format!("see {}", log.display());
-    if session.client.fleet_identity().await.is_ok() {
+    if cli.client.fleet_identity().await.is_ok() {
         hint = "see `longshore status`".to_owned();
     } else if service::check(data_dir).is_ok() {
         hint = format!("journalctl -u {UNIT}");
         service::systemctl(&["enable", "--now", UNIT]).map_err(|why| failed(why).hint(&hint))?;
-        session.print(&format!("{UNIT} runs the node\n"))?;
+        cli.print(&format!("{UNIT} runs the node\n"))?;
     } else {
         let spawn = || {
             let log = std::fs::File::options().create(true).append(true).open(&log)?;
@@ -159,7 +159,7 @@ async fn start_node(session: &mut CliContext<'_>, data_dir: &Path) -> Result<(),
             command.stdout(log.try_clone()?).stderr(log).spawn()
         };
         let process = child.insert(spawn().map_err(|error| failed(error.to_string()))?).id();
-        session.print(&format!(
+        cli.print(&format!(
             "The node runs as process {process}, with its log in {}. After the next boot, start it with:\n    \
              longshore serve --data-dir {}\n",
             log.display(),
@@ -167,13 +167,13 @@ async fn start_node(session: &mut CliContext<'_>, data_dir: &Path) -> Result<(),
         ))?;
     }
     let began = Instant::now();
-    while session.client.list_sessions().await.is_err() {
+    while cli.client.list_sessions().await.is_err() {
         let has_ended = child.as_mut().is_some_and(|it| !matches!(it.try_wait(), Ok(None)));
         if has_ended || began.elapsed() > START_MAX {
             return Err(failed(if has_ended { "it has ended" } else { "it does not get ready" }.to_owned())
                 .hint(hint));
         }
-        pause(session).await?;
+        pause(cli).await?;
     }
     Ok(())
 }
@@ -183,80 +183,72 @@ async fn hosts_here(client: &Client) -> Result<u32, ClientError> {
     Ok(nodes.nodes.iter().filter(|node| node.state == NodeState::Alive).count() as u32)
 }
 
-async fn wait_for_hosts(
-    session: &mut CliContext<'_>,
-    wanted: u32,
-    has_systemd: bool,
-) -> Result<(), CliError> {
-    let mut present = hosts_here(&session.client).await?;
+async fn wait_for_hosts(cli: &mut CliContext<'_>, wanted: u32, has_systemd: bool) -> Result<(), CliError> {
+    let mut present = hosts_here(&cli.client).await?;
     if present < wanted {
         let request = TokenCreate { ttl_ms: Some(TOKEN_TTL_MS), uses: Some(wanted - present) };
-        let mut command = session.client.create_token(&request).await?.join_command;
+        let mut command = cli.client.create_token(&request).await?.join_command;
         if has_systemd {
             command = command.replace("longshore join ", "longshore join --service ");
         }
         let more = output::count((wanted - present) as usize, "more host");
-        session.print(&format!("Waiting for {more}. Run on each:\n    {command}\n"))?;
+        cli.print(&format!("Waiting for {more}. Run on each:\n    {command}\n"))?;
     }
     while present < wanted {
-        pause(session).await?;
+        pause(cli).await?;
         // A new voter can leave the fleet without a leader for a moment.
-        let now = hosts_here(&session.client).await.unwrap_or(present);
+        let now = hosts_here(&cli.client).await.unwrap_or(present);
         if std::mem::replace(&mut present, now) != now {
-            session.terminal.report(&format!("{present} of {wanted} hosts\n"));
+            cli.terminal.report(&format!("{present} of {wanted} hosts\n"));
         }
     }
     Ok(())
 }
 
-async fn state_of(
-    session: &CliContext<'_>,
-    query: &RebuildQuery,
-    name: &str,
-) -> Result<RebuildState, CliError> {
+async fn state_of(cli: &CliContext<'_>, query: &RebuildQuery, name: &str) -> Result<RebuildState, CliError> {
     let query = RebuildQuery { session: Some(name.to_owned()), ..query.clone() };
-    let view = patient(session).inspect_rebuild(&query).await?;
+    let view = patient(cli).inspect_rebuild(&query).await?;
     Ok(view.sessions.first().map_or(RebuildState::NoCopy, |it| it.state))
 }
 
 async fn bring_one(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     (target, query): (&str, &RebuildQuery),
     one: &RebuildSession,
     without_paths: bool,
 ) -> Result<(), CliError> {
     let (name, mut state) = (&one.name, one.state);
     if state == RebuildState::Busy {
-        let jobs = session.client.inspect_session(name).await?.jobs;
+        let jobs = cli.client.inspect_session(name).await?.jobs;
         for job in jobs.iter().filter(|job| job.running) {
             // It may be one of the lost fleet, which fails.
             if let Err(error @ CliError { exit: Exit::Interrupted, .. }) =
-                until_done(session, name, &job.id, name).await
+                until_done(cli, name, &job.id, name).await
             {
                 return Err(error);
             }
         }
-        state = state_of(session, query, name).await?;
+        state = state_of(cli, query, name).await?;
     }
     let Some(point) = &one.point else { return Ok(()) };
     if state == RebuildState::Waiting {
-        fetch(session, target, point).await?;
-        state = state_of(session, query, name).await?;
+        fetch(cli, target, point).await?;
+        state = state_of(cli, query, name).await?;
     }
     if state != RebuildState::Imported {
         return Ok(());
     }
     let point = RebuildPoint { taken_at_ms: point.taken_at_ms };
     let plan = if without_paths {
-        patient(session).rebuild_without_paths(name, &point).await?
+        patient(cli).rebuild_without_paths(name, &point).await?
     } else {
-        patient(session).rebuild_session(name, &point).await?
+        patient(cli).rebuild_session(name, &point).await?
     };
     for loss in &plan.discards {
-        session.print(&format!("{name} comes back without {}\n", output::one_line(loss)))?;
+        cli.print(&format!("{name} comes back without {}\n", output::one_line(loss)))?;
     }
     if let Some(job) = &plan.job {
-        until_done(session, name, job, name).await?;
+        until_done(cli, name, job, name).await?;
     }
     Ok(())
 }
@@ -273,7 +265,7 @@ async fn unready(client: &Client, name: &str) -> Option<String> {
 }
 
 async fn bring_back(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     view: RebuildView,
     query: &RebuildQuery,
     without_paths: bool,
@@ -283,8 +275,8 @@ async fn bring_back(
         matches!(it.state, RebuildState::Waiting | RebuildState::Imported | RebuildState::Busy)
     };
     for one in view.sessions.iter().filter(is_due) {
-        session.terminal.report(&format!("restoring {}\n", one.name));
-        match Box::pin(bring_one(session, (&view.target, query), one, without_paths)).await {
+        cli.terminal.report(&format!("restoring {}\n", one.name));
+        match Box::pin(bring_one(cli, (&view.target, query), one, without_paths)).await {
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
             Err(error) => {
                 let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
@@ -293,17 +285,17 @@ async fn bring_back(
             Ok(()) => {}
         }
     }
-    let (view, began) = (patient(session).end_rebuild(query).await?, Instant::now());
-    session.terminal.report("waiting for the services\n");
+    let (view, began) = (patient(cli).end_rebuild(query).await?, Instant::now());
+    cli.terminal.report("waiting for the services\n");
     let (mut lines, mut left) = (String::new(), 0);
     for RebuildSession { name, state, point, has_data } in &view.sessions {
         let starts = *state == RebuildState::Back || *state == RebuildState::NoCopy && !has_data;
-        while starts && let Some(why) = unready(&session.client, name).await {
+        while starts && let Some(why) = unready(&cli.client, name).await {
             if began.elapsed() > SERVICES_WITHIN {
                 troubles.entry(name.clone()).or_insert(why);
                 break;
             }
-            pause(session).await?;
+            pause(cli).await?;
         }
         let (is_left, result) = match (state, troubles.get(name), point) {
             (_, Some(why), _) => (true, format!("is not back: {why}")),
@@ -331,7 +323,7 @@ async fn bring_back(
         lines += &output::one_line(&format!("{name} {result}"));
         lines.push('\n');
     }
-    session.print(&lines)?;
+    cli.print(&lines)?;
     let hint = match view.sessions.iter().any(|it| is_due(&it)) {
         true => "run this command again to retry; with --at TIME, it takes older recovery points".to_owned(),
         false => format!(

@@ -115,55 +115,52 @@ pub(in crate::cli) struct ChoreArgs {
     format: FormatArgs,
 }
 
-pub(in crate::cli) async fn target(
-    session: &mut CliContext<'_>,
-    command: TargetCommand,
-) -> Result<(), CliError> {
+pub(in crate::cli) async fn target(cli: &mut CliContext<'_>, command: TargetCommand) -> Result<(), CliError> {
     match command {
         TargetCommand::Add(args) => {
             let new = NewTarget {
                 lock_ms: args.lock.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)),
                 bytes_per_s: args.limit.map(|bytes| bytes as u64),
-                ..args.place.read(session.terminal)?
+                ..args.place.read(cli.terminal)?
             };
-            let added = patient(session).set_target(&args.name, &new).await?;
-            session.show(args.format.format, &added, |added, _| render::added(added))
+            let added = patient(cli).set_target(&args.name, &new).await?;
+            cli.show(args.format.format, &added, |added, _| render::added(added))
         }
-        TargetCommand::Ls(list) => match session.client.list_targets().await? {
+        TargetCommand::Ls(list) => match cli.client.list_targets().await? {
             all if list.quiet => {
-                session.print(&all.iter().map(|it| format!("{}\n", it.name)).collect::<String>())
+                cli.print(&all.iter().map(|it| format!("{}\n", it.name)).collect::<String>())
             }
-            all => session.show(list.format, &all, |all, colour| render::targets(all, colour)),
+            all => cli.show(list.format, &all, |all, colour| render::targets(all, colour)),
         },
         TargetCommand::Key { name } => {
-            let key = session.client.target_key(&named(session, name).await?).await?.key;
-            session.print(&format!("{key}\n"))
+            let key = cli.client.target_key(&named(cli, name).await?).await?.key;
+            cli.print(&format!("{key}\n"))
         }
-        TargetCommand::Copy(args) => chore(session, args, false).await,
-        TargetCommand::Drill(args) => chore(session, args, true).await,
+        TargetCommand::Copy(args) => chore(cli, args, false).await,
+        TargetCommand::Drill(args) => chore(cli, args, true).await,
         TargetCommand::Prune { writer, target, force, yes } => {
-            let name = named(session, target).await?;
+            let name = named(cli, target).await?;
             if let Some(writer) = &writer {
                 let question =
                     format!("Delete all backups that the writer {writer} has in {name}, for good?");
-                session.terminal.confirm(&question, yes)?;
+                cli.terminal.confirm(&question, yes)?;
             }
-            let left = patient(session).prune_target(&name, &TargetPruning { writer, force }).await?;
-            session.print(&render::writers(&left, session.terminal.stdout_colour))
+            let left = patient(cli).prune_target(&name, &TargetPruning { writer, force }).await?;
+            cli.print(&render::writers(&left, cli.terminal.stdout_colour))
         }
         TargetCommand::Rm { name, yes } => {
             let question =
                 format!("The fleet forgets the recovery key of {name}, and copies nothing there. Remove it?");
-            session.terminal.confirm(&question, yes)?;
-            let view = session.client.remove_target(&name).await?;
-            session.print(&format!("{name} is removed; its copies stay in {}\n", output::one_line(&view.url)))
+            cli.terminal.confirm(&question, yes)?;
+            let view = cli.client.remove_target(&name).await?;
+            cli.print(&format!("{name} is removed; its copies stay in {}\n", output::one_line(&view.url)))
         }
     }
 }
 
-async fn named(session: &CliContext<'_>, name: Option<String>) -> Result<String, CliError> {
+async fn named(cli: &CliContext<'_>, name: Option<String>) -> Result<String, CliError> {
     let Some(name) = name else {
-        let first = session.client.list_targets().await?.into_iter().find(|it| it.default);
+        let first = cli.client.list_targets().await?.into_iter().find(|it| it.default);
         let none = || CliError::new(Exit::Failed, "the fleet has no target").hint(render::ADD_HINT);
         return first.map(|it| it.name).ok_or_else(none);
     };
@@ -179,13 +176,13 @@ fn check_whole(copy: &OffsiteView) -> Result<(), CliError> {
     Err(CliError::new(Exit::Partial, message).hint(hint))
 }
 
-async fn chore(session: &mut CliContext<'_>, args: ChoreArgs, drill: bool) -> Result<(), CliError> {
+async fn chore(cli: &mut CliContext<'_>, args: ChoreArgs, drill: bool) -> Result<(), CliError> {
     let (name, what) = (&args.session, if drill { "drill" } else { "copy" });
     let failed = |why: &str| {
         CliError::new(Exit::Failed, format!("the {what} of {name} has failed: {}", output::one_line(why)))
             .hint("see `longshore target ls`")
     };
-    let mut view = session.client.hasten_offsite(name, &OffsiteChore { drill }).await?;
+    let mut view = cli.client.hasten_offsite(name, &OffsiteChore { drill }).await?;
     let (mut shown, mut active) = (Instant::now(), Instant::now());
     loop {
         let offsite = view.backup.offsite.ok_or_else(|| failed("it has no target"))?;
@@ -200,16 +197,16 @@ async fn chore(session: &mut CliContext<'_>, args: ChoreArgs, drill: bool) -> Re
             (_, Some(error)) if !is_due => return Err(failed(error)),
             _ if !is_due => {
                 if drill {
-                    warn_if_inconclusive(session, name, name).await?;
+                    warn_if_inconclusive(cli, name, name).await?;
                 } else if let Some(gap) = view.unprotected.as_ref().filter(|gap| gap.is_failure) {
                     // Such as a refused deletion of old copies, which does not undo this one.
-                    session.terminal.report(&format!("warning: {}\n", output::one_line(&gap.what)));
+                    cli.terminal.report(&format!("warning: {}\n", output::one_line(&gap.what)));
                 }
-                session.show(args.format.format, &offsite, |it, _| render::details(it) + "\n")?;
+                cli.show(args.format.format, &offsite, |it, _| render::details(it) + "\n")?;
                 return if drill { Ok(()) } else { check_whole(&offsite) };
             }
             (Some(work), _) if shown.elapsed() >= LINE_INTERVAL => {
-                session.terminal.report(&format!("{}\n", render::work(work)));
+                cli.terminal.report(&format!("{}\n", render::work(work)));
                 (shown, active) = (Instant::now(), Instant::now());
             }
             (None, _) if active.elapsed() > IDLE_MAX && !view.jobs.iter().any(|job| job.running) => {
@@ -217,8 +214,8 @@ async fn chore(session: &mut CliContext<'_>, args: ChoreArgs, drill: bool) -> Re
             }
             _ => {}
         }
-        pause(session).await?;
-        view = session.client.inspect_session(name).await?;
+        pause(cli).await?;
+        view = cli.client.inspect_session(name).await?;
     }
 }
 

@@ -31,68 +31,66 @@ impl PointCommand {
 }
 
 pub(in crate::cli) async fn point_at_url(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     command: PointCommand,
     reader: &dyn TargetReader,
 ) -> Result<(), CliError> {
     match command {
         PointCommand::Ls { session: project, from, list } => {
-            let source = from.read(session.terminal)?;
-            let operator = &mut AtTerminal { terminal: session.terminal, agrees: true };
+            let source = from.read(cli.terminal)?;
+            let operator = &mut AtTerminal { terminal: cli.terminal, agrees: true };
             let is_named = project.is_some();
             let all = reader.list(&source, project, operator).await?;
             if is_named && all.is_empty() {
-                session
-                    .terminal
-                    .report("note: the target has no such project; without a name, this lists all\n");
+                cli.terminal.report("note: the target has no such project; without a name, this lists all\n");
             }
-            offsite::show_points(session, &all, list)
+            offsite::show_points(cli, &all, list)
         }
         PointCommand::Files(args) => {
-            let point = open(session, reader, &args.from, &args.point).await?;
+            let point = open(cli, reader, &args.from, &args.point).await?;
             let place = args.path.unwrap_or_default();
-            show_files(session, &point.files(&place).await?, args.format)?;
-            report_damaged(session, &point.lost_files(&place).await?);
+            show_files(cli, &point.files(&place).await?, args.format)?;
+            report_damaged(cli, &point.lost_files(&place).await?);
             Ok(())
         }
         PointCommand::Get(args) => {
-            let point = open(session, reader, &args.from, &args.point).await?;
-            let destination = Destination::create(session, &args.output, args.force)?;
-            save(session, &*point, Content::Path(args.path), destination).await
+            let point = open(cli, reader, &args.from, &args.point).await?;
+            let destination = Destination::create(cli, &args.output, args.force)?;
+            save(cli, &*point, Content::Path(args.path), destination).await
         }
         PointCommand::Export(args) => {
-            let point = open(session, reader, &args.from, &args.point).await?;
-            let destination = args.destination(session)?;
-            save(session, &*point, if args.tar { Content::Tar } else { Content::Export }, destination).await
+            let point = open(cli, reader, &args.from, &args.point).await?;
+            let destination = args.destination(cli)?;
+            save(cli, &*point, if args.tar { Content::Tar } else { Content::Export }, destination).await
         }
         PointCommand::Restore(mut args) => {
-            args.source.point = import(session, reader, &args).await?;
+            args.source.point = import(cli, reader, &args).await?;
             args.from = TargetArgs::default();
-            Box::pin(super::point(session, PointCommand::Restore(args))).await
+            Box::pin(super::point(cli, PointCommand::Restore(args))).await
         }
-        other => Box::pin(super::point(session, other)).await,
+        other => Box::pin(super::point(cli, other)).await,
     }
 }
 
 /// For commands that only read, and so ask nothing.
 async fn open(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     reader: &dyn TargetReader,
     from: &TargetArgs,
     name: &str,
 ) -> Result<Box<dyn PointReader>, CliError> {
-    let source = from.read(session.terminal)?;
-    reader.open(&source, name, &mut AtTerminal { terminal: session.terminal, agrees: true }).await
+    let source = from.read(cli.terminal)?;
+    reader.open(&source, name, &mut AtTerminal { terminal: cli.terminal, agrees: true }).await
 }
 
-fn report_damaged(session: &mut CliContext<'_>, files: &[String]) {
+fn report_damaged(cli: &mut CliContext<'_>, files: &[String]) {
     for file in files {
-        session.terminal.report(&format!("damaged: {}\n", output::one_line(file)));
+        cli.terminal.report(&format!("damaged: {}\n", output::one_line(file)));
     }
 }
 
 async fn save(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     point: &dyn PointReader,
     content: Content,
     mut destination: Destination<'_>,
@@ -100,21 +98,21 @@ async fn save(
     let (sender, mut pieces) = mpsc::channel::<Bytes>(1);
     let store = async {
         while let Some(piece) = pieces.recv().await {
-            destination.write(&piece, session.terminal)?;
+            destination.write(&piece, cli.terminal)?;
         }
         Ok(())
     };
     let (damaged, ()) = tokio::select! {
         biased;
-        () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+        () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
         both = try_join(point.write(content, sender), store) => both?,
     };
-    destination.finish(&output::one_line(&point.view().id), session.terminal)?;
+    destination.finish(&output::one_line(&point.view().id), cli.terminal)?;
 
     if damaged.is_empty() {
         return Ok(());
     }
-    report_damaged(session, &damaged);
+    report_damaged(cli, &damaged);
     let message =
         format!("the tar lacks {}, and has all others", output::count(damaged.len(), "damaged file"));
     Err(CliError::new(Exit::Partial, message).hint("an older recovery point may have them"))
@@ -122,13 +120,13 @@ async fn save(
 
 /// Returns the id that the point has in this fleet.
 async fn import(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     reader: &dyn TargetReader,
     args: &RestoreArgs,
 ) -> Result<String, CliError> {
-    let present = session.client.list_sessions().await?;
-    let source = args.from.read(session.terminal)?;
-    let operator = &mut AtTerminal { terminal: session.terminal, agrees: args.yes };
+    let present = cli.client.list_sessions().await?;
+    let source = args.from.read(cli.terminal)?;
+    let operator = &mut AtTerminal { terminal: cli.terminal, agrees: args.yes };
     let point = reader.open(&source, &args.source.point, operator).await?;
     let view = point.view();
     if args.source.point != view.id
@@ -146,14 +144,14 @@ async fn import(
         )])?;
     }
 
-    let plan = send(session, &*point).await?;
-    let id = offsite::until_imported(session, plan).await?;
-    offsite::report_import(session, &view, &id);
+    let plan = send(cli, &*point).await?;
+    let id = offsite::until_imported(cli, plan).await?;
+    offsite::report_import(cli, &view, &id);
     Ok(id)
 }
 
-async fn send(session: &mut CliContext<'_>, point: &dyn PointReader) -> Result<JobPlan, CliError> {
-    let client = offsite::patient(session);
+async fn send(cli: &mut CliContext<'_>, point: &dyn PointReader) -> Result<JobPlan, CliError> {
+    let client = offsite::patient(cli);
     let (from_target, mut batches) = mpsc::channel::<Bytes>(1);
     let (to_node, mut pieces) = mpsc::channel(1);
     let forward = async {
@@ -164,7 +162,7 @@ async fn send(session: &mut CliContext<'_>, point: &dyn PointReader) -> Result<J
                     // The node has stopped reading, and its reply says why.
                     return Ok(());
                 }
-                meter.add(piece.len(), session.terminal);
+                meter.add(piece.len(), cli.terminal);
             }
         }
         drop(to_node);

@@ -25,14 +25,14 @@ enum Switch {
     Off,
 }
 
-pub(super) async fn defaults(session: &mut CliContext<'_>, args: DefaultsArgs) -> Result<(), CliError> {
+pub(super) async fn defaults(cli: &mut CliContext<'_>, args: DefaultsArgs) -> Result<(), CliError> {
     let mut edit = DefaultsEdit::default();
     edit.backups = args.backups.map(|switch| switch == Switch::On);
     let defaults = match edit.backups {
-        Some(_) => session.client.edit_defaults(&edit).await?,
-        None => session.client.fleet_defaults().await?,
+        Some(_) => cli.client.edit_defaults(&edit).await?,
+        None => cli.client.fleet_defaults().await?,
     };
-    session.show(args.format.format, &defaults, |defaults, _| render(defaults))
+    cli.show(args.format.format, &defaults, |defaults, _| render(defaults))
 }
 
 fn render(defaults: &FleetDefaults) -> String {
@@ -47,17 +47,15 @@ fn render(defaults: &FleetDefaults) -> String {
 }
 
 /// Says which settings are the fleet's, and which the next deploy sets again.
-pub(super) async fn note_origins(session: &mut CliContext<'_>, name: &str) {
+pub(super) async fn note_origins(cli: &mut CliContext<'_>, name: &str) {
     // A node before release 0.29.0 has neither.
-    let Ok(protection) = session.client.inspect_protection(name).await else { return };
+    let Ok(protection) = cli.client.inspect_protection(name).await else { return };
     if protection.default_schedule {
-        session
-            .terminal
-            .report("note: the schedule is the fleet's default; see `longshore project defaults`\n");
+        cli.terminal.report("note: the schedule is the fleet's default; see `longshore project defaults`\n");
     }
     if !protection.file_keys.is_empty() {
         let keys =
             listed(&Vec::from_iter(protection.file_keys.iter().map(|key| format!("`{}`", one_line(key)))));
-        session.terminal.report(&format!("note: the compose file has {keys}, and wins at each deploy\n"));
+        cli.terminal.report(&format!("note: the compose file has {keys}, and wins at each deploy\n"));
     }
 }

@@ -50,7 +50,7 @@ struct HowArgs {
 }
 
 /// Shows the loss before anything can be refused or asked.
-pub(super) async fn failover(session: &mut CliContext<'_>, args: FailoverArgs) -> Result<(), CliError> {
+pub(super) async fn failover(cli: &mut CliContext<'_>, args: FailoverArgs) -> Result<(), CliError> {
     let FailoverArgs { session: name, to, point, how } = args;
     let (kind, confirmed_off) = (JobKind::Failover, how.confirmed_off);
     let asked = JobSubmission {
@@ -62,26 +62,26 @@ pub(super) async fn failover(session: &mut CliContext<'_>, args: FailoverArgs) -
         dry_run: true,
         ..JobSubmission::default()
     };
-    let plan = jobs::begin(session, &name, &asked).await?;
-    replacing::announce(session, &name).await;
+    let plan = jobs::begin(cli, &name, &asked).await?;
+    replacing::announce(cli, &name).await;
     if how.dry_run {
-        return jobs::finish(session, &plan, how.job).await;
+        return jobs::finish(cli, &plan, how.job).await;
     }
-    session.terminal.report(&render::plan(&plan));
-    let home = session.client.inspect_node(plan.from.as_deref().unwrap_or_default()).await;
+    cli.terminal.report(&render::plan(&plan));
+    let home = cli.client.inspect_node(plan.from.as_deref().unwrap_or_default()).await;
     // The end of a lease makes --confirmed-off needless.
-    let is_guarded = session.client.inspect_session(&name).await?.failover.is_some_and(|auto| auto.guarded);
+    let is_guarded = cli.client.inspect_session(&name).await?.failover.is_some_and(|auto| auto.guarded);
     if confirmed_off || is_guarded || home.is_ok_and(|home| home.state == NodeState::Alive) {
-        session.terminal.confirm("Fail over, and lose these writes?", how.yes)?;
+        cli.terminal.confirm("Fail over, and lose these writes?", how.yes)?;
     }
     let asked = JobSubmission { point: plan.point.map(|point| point.id), dry_run: false, ..asked };
-    let plan = jobs::begin(session, &name, &asked).await?;
-    jobs::finish(session, &plan, how.job).await
+    let plan = jobs::begin(cli, &name, &asked).await?;
+    jobs::finish(cli, &plan, how.job).await
 }
 
 /// Fails over all sessions of a node, one after another.
-pub(in crate::cli) async fn fence(session: &mut CliContext<'_>, args: FenceArgs) -> Result<(), CliError> {
-    let node = session.client.inspect_node(&args.node).await?;
+pub(in crate::cli) async fn fence(cli: &mut CliContext<'_>, args: FenceArgs) -> Result<(), CliError> {
+    let node = cli.client.inspect_node(&args.node).await?;
     if node.state == NodeState::Alive {
         return Err(CliError::new(Exit::Failed, format!("{} is not off: it responds", node.name))
             .hint(format!("`longshore node drain {}` loses nothing", node.name)));
@@ -90,28 +90,26 @@ pub(in crate::cli) async fn fence(session: &mut CliContext<'_>, args: FenceArgs)
         return Err(CliError::new(Exit::Usage, format!("{} may still run its containers", node.name))
             .hint("make sure that the host is off, and add --confirmed-off"));
     }
-    fail_over_all(session, &[node.name], args.how).await
+    fail_over_all(cli, &[node.name], args.how).await
 }
 
 /// The same for nodes that a recovery has removed. Its confirmation counts for this too.
-pub(in crate::cli) async fn take_over(session: &mut CliContext<'_>, lost: &[String]) -> Result<(), CliError> {
+pub(in crate::cli) async fn take_over(cli: &mut CliContext<'_>, lost: &[String]) -> Result<(), CliError> {
     let how =
         HowArgs { confirmed_off: true, without_paths: false, dry_run: false, yes: true, job: JobArgs::USUAL };
-    if lost.is_empty() { Ok(()) } else { fail_over_all(session, lost, how).await }
+    if lost.is_empty() { Ok(()) } else { fail_over_all(cli, lost, how).await }
 }
 
-async fn fail_over_all(session: &mut CliContext<'_>, nodes: &[String], how: HowArgs) -> Result<(), CliError> {
-    let (mut all, names) = (session.client.list_sessions().await?, nodes.join(", "));
+async fn fail_over_all(cli: &mut CliContext<'_>, nodes: &[String], how: HowArgs) -> Result<(), CliError> {
+    let (mut all, names) = (cli.client.list_sessions().await?, nodes.join(", "));
     all.retain(|view| view.home.as_ref().is_some_and(|home| nodes.contains(home)));
     let mut failed = Vec::new();
     for view in &all {
         let one = FailoverArgs { session: view.name.clone(), to: None, point: None, how };
-        match failover(session, one).await {
+        match failover(cli, one).await {
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
             Err(error) => {
-                session
-                    .terminal
-                    .report(&crate::cli::error::render_error(&error, session.terminal.stderr_colour));
+                cli.terminal.report(&crate::cli::error::render_error(&error, cli.terminal.stderr_colour));
                 failed.push(view.name.as_str());
             }
             Ok(()) => {}
@@ -119,7 +117,7 @@ async fn fail_over_all(session: &mut CliContext<'_>, nodes: &[String], how: HowA
     }
     let exit = if failed.len() == all.len() { Exit::Failed } else { Exit::Partial };
     match failed.is_empty() {
-        true if all.is_empty() => session.print(&format!("{names} has no session with volumes\n")),
+        true if all.is_empty() => cli.print(&format!("{names} has no session with volumes\n")),
         true => Ok(()),
         false => Err(CliError::new(exit, format!("still on {names}: {}", failed.join(", ")))),
     }

@@ -127,9 +127,9 @@ pub(super) struct Destination<'a> {
 }
 
 impl<'a> Destination<'a> {
-    pub(super) fn create(session: &CliContext<'_>, path: &'a Path, force: bool) -> Result<Self, CliError> {
+    pub(super) fn create(cli: &CliContext<'_>, path: &'a Path, force: bool) -> Result<Self, CliError> {
         let file = match path.to_str() {
-            Some("-") if session.terminal.stdout_is_terminal => {
+            Some("-") if cli.terminal.stdout_is_terminal => {
                 return Err(usage("standard output is a terminal", "name a file, or use a pipe"));
             }
             Some("-") => None,
@@ -158,42 +158,41 @@ impl<'a> Destination<'a> {
 }
 
 impl ExportArgs {
-    pub(super) fn destination(&self, session: &CliContext<'_>) -> Result<Destination<'_>, CliError> {
+    pub(super) fn destination(&self, cli: &CliContext<'_>) -> Result<Destination<'_>, CliError> {
         if !self.tar && self.file.extension().is_some_and(|extension| extension == "tar") {
             return Err(usage(
                 "without --tar, the file would be no tar",
                 "add --tar, or choose another name",
             ));
         }
-        Destination::create(session, &self.file, self.force)
+        Destination::create(cli, &self.file, self.force)
     }
 }
 
 /// A point in one of the fleet's targets is imported first.
-async fn find_in(session: &mut CliContext<'_>, name: &str, from: &TargetArgs) -> Result<PointView, CliError> {
+async fn find_in(cli: &mut CliContext<'_>, name: &str, from: &TargetArgs) -> Result<PointView, CliError> {
     let name = match from.name()? {
-        Some(target) => offsite::fetch_once(session, target, name).await?,
+        Some(target) => offsite::fetch_once(cli, target, name).await?,
         None => name.to_owned(),
     };
-    super::find(session, &name).await
+    super::find(cli, &name).await
 }
 
-pub(super) async fn export(session: &mut CliContext<'_>, args: ExportArgs) -> Result<(), CliError> {
-    let point = find_in(session, &args.point, &args.from).await?;
-    let destination = Destination { meter: Meter::new(point.bytes), ..args.destination(session)? };
-    let pieces = session.client.export_point(&point.id, args.tar).await?;
-    save(session, &point.id, pieces, destination).await
+pub(super) async fn export(cli: &mut CliContext<'_>, args: ExportArgs) -> Result<(), CliError> {
+    let point = find_in(cli, &args.point, &args.from).await?;
+    let destination = Destination { meter: Meter::new(point.bytes), ..args.destination(cli)? };
+    let pieces = cli.client.export_point(&point.id, args.tar).await?;
+    save(cli, &point.id, pieces, destination).await
 }
 
-pub(super) async fn list(session: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
-    let id = find_in(session, &args.point, &args.from).await?.id;
-    let files =
-        session.client.list_point_files(&id, &PointPath { path: args.path.unwrap_or_default() }).await?;
-    show_files(session, &files, args.format)
+pub(super) async fn list(cli: &mut CliContext<'_>, args: ListArgs) -> Result<(), CliError> {
+    let id = find_in(cli, &args.point, &args.from).await?.id;
+    let files = cli.client.list_point_files(&id, &PointPath { path: args.path.unwrap_or_default() }).await?;
+    show_files(cli, &files, args.format)
 }
 
 pub(super) fn show_files(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &[PointFile],
     format: FormatArgs,
 ) -> Result<(), CliError> {
@@ -209,7 +208,7 @@ pub(super) fn show_files(
             .map(Into::into)
             .to_vec()
     };
-    session.show(format.format, &files, |files, colour| {
+    cli.show(format.format, &files, |files, colour| {
         output::table(
             &["KIND", "MODE", "OWNER", "SIZE", "MODIFIED", "PATH"],
             files.iter().map(row).collect(),
@@ -218,15 +217,15 @@ pub(super) fn show_files(
     })
 }
 
-pub(super) async fn get(session: &mut CliContext<'_>, args: GetArgs) -> Result<(), CliError> {
-    let id = find_in(session, &args.point, &args.from).await?.id;
-    let pieces = session.client.read_point_file(&id, &args.path).await?;
-    let destination = Destination::create(session, &args.output, args.force)?;
-    save(session, &id, pieces, destination).await
+pub(super) async fn get(cli: &mut CliContext<'_>, args: GetArgs) -> Result<(), CliError> {
+    let id = find_in(cli, &args.point, &args.from).await?.id;
+    let pieces = cli.client.read_point_file(&id, &args.path).await?;
+    let destination = Destination::create(cli, &args.output, args.force)?;
+    save(cli, &id, pieces, destination).await
 }
 
 async fn save(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     id: &str,
     mut pieces: Download,
     mut destination: Destination<'_>,
@@ -238,17 +237,17 @@ async fn save(
     loop {
         let piece = tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+            () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
             piece = pieces.next() => piece.map_err(broken)?,
         };
-        let Some(piece) = piece else { return destination.finish(id, session.terminal) };
-        destination.write(&piece, session.terminal)?;
+        let Some(piece) = piece else { return destination.finish(id, cli.terminal) };
+        destination.write(&piece, cli.terminal)?;
     }
 }
 
-pub(super) async fn import(session: &mut CliContext<'_>, args: ImportArgs) -> Result<(), CliError> {
+pub(super) async fn import(cli: &mut CliContext<'_>, args: ImportArgs) -> Result<(), CliError> {
     let mut input: Box<dyn Read + Send> = match args.file.to_str() {
-        Some("-") => Box::new(std::mem::replace(&mut session.terminal.stdin, Box::new(io::empty()))),
+        Some("-") => Box::new(std::mem::replace(&mut cli.terminal.stdin, Box::new(io::empty()))),
         _ if args.file.is_dir() => {
             return Err(failed("read", &args.file, &io::ErrorKind::IsADirectory.into()));
         }
@@ -261,6 +260,6 @@ pub(super) async fn import(session: &mut CliContext<'_>, args: ImportArgs) -> Re
             read => Some(read.map(|_| Bytes::from(piece))),
         }
     });
-    let plan = session.client.import_point(stream::iter(pieces)).await?;
-    jobs::finish(session, &plan, args.job).await
+    let plan = cli.client.import_point(stream::iter(pieces)).await?;
+    jobs::finish(cli, &plan, args.job).await
 }

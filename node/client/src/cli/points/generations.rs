@@ -63,43 +63,43 @@ fn table(all: &[GenerationView], colour: bool) -> String {
     text
 }
 
-pub(super) async fn list(session: &mut CliContext<'_>, name: &str, format: Format) -> Result<(), CliError> {
-    let all = session.client.list_generations(name).await?;
-    session.show(format, &all, |all, colour| table(all, colour))
+pub(super) async fn list(cli: &mut CliContext<'_>, name: &str, format: Format) -> Result<(), CliError> {
+    let all = cli.client.list_generations(name).await?;
+    cli.show(format, &all, |all, colour| table(all, colour))
 }
 
 /// Makes a recovery point of a retained generation.
 pub(super) async fn save(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     number: u32,
     args: JobArgs,
 ) -> Result<(), CliError> {
     let asked = JobSubmission { kind: JobKind::Point, ..JobSubmission::default() };
-    let plan = jobs::begin_with(session, name, &asked, Some(number)).await?;
-    jobs::finish(session, &plan, args).await
+    let plan = jobs::begin_with(cli, name, &asked, Some(number)).await?;
+    jobs::finish(cli, &plan, args).await
 }
 
 /// Shows what the undo sets aside before it begins.
-pub(super) async fn undo(session: &mut CliContext<'_>, args: UndoArgs) -> Result<(), CliError> {
+pub(super) async fn undo(cli: &mut CliContext<'_>, args: UndoArgs) -> Result<(), CliError> {
     let name = &args.session;
-    let mut all = replacing::known_generations(session, name).await;
+    let mut all = replacing::known_generations(cli, name).await;
     if args.to.is_none() && all.len() > 2 {
-        session.terminal.report(&table(&all, session.terminal.stderr_colour));
-        session.terminal.report("note: --to N returns to another of these generations\n");
+        cli.terminal.report(&table(&all, cli.terminal.stderr_colour));
+        cli.terminal.report("note: --to N returns to another of these generations\n");
     }
     // A switch while the question is open must not change where the undo goes.
     let number = args.to.or(all.iter().find(|view| view.undo).map(|view| view.number));
     let trial = JobSubmission { kind: JobKind::Undo, dry_run: true, ..JobSubmission::default() };
-    let plan = jobs::begin_with(session, name, &trial, number).await?;
+    let plan = jobs::begin_with(cli, name, &trial, number).await?;
     all.retain(|view| view.present);
-    replacing::report_notes(session, name, &all);
+    replacing::report_notes(cli, name, &all);
     if args.dry_run {
-        return jobs::finish(session, &plan, args.job).await;
+        return jobs::finish(cli, &plan, args.job).await;
     }
 
-    session.terminal.report(&render::plan(&plan));
-    session.terminal.confirm("Undo, and set these writes aside?", args.yes)?;
-    let plan = jobs::begin_with(session, name, &JobSubmission { dry_run: false, ..trial }, number).await?;
-    jobs::finish(session, &plan, args.job).await
+    cli.terminal.report(&render::plan(&plan));
+    cli.terminal.confirm("Undo, and set these writes aside?", args.yes)?;
+    let plan = jobs::begin_with(cli, name, &JobSubmission { dry_run: false, ..trial }, number).await?;
+    jobs::finish(cli, &plan, args.job).await
 }

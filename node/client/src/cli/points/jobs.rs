@@ -38,21 +38,21 @@ impl JobArgs {
 
 /// Waits for a job that the session has already.
 pub(super) async fn begin(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     asked: &JobSubmission,
 ) -> Result<JobPlan, CliError> {
-    begin_with(session, name, asked, None).await
+    begin_with(cli, name, asked, None).await
 }
 
 /// The same for a job that may name a retained generation.
 pub(super) async fn begin_with(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     asked: &JobSubmission,
     generation: Option<u32>,
 ) -> Result<JobPlan, CliError> {
-    let (client, mut has_waited) = (session.client.clone().with_reply_timeout(BEGIN_TIMEOUT), false);
+    let (client, mut has_waited) = (cli.client.clone().with_reply_timeout(BEGIN_TIMEOUT), false);
     loop {
         let begun = match generation.map(|number| GenerationJob::new(number, asked.kind, asked.dry_run)) {
             Some(job) => client.begin_generation_job(name, &job).await,
@@ -61,10 +61,10 @@ pub(super) async fn begin_with(
         match begun {
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::Busy => {
                 if !std::mem::replace(&mut has_waited, true) {
-                    session.terminal.report(&format!("waiting: {}\n", output::one_line(&error.message)));
+                    cli.terminal.report(&format!("waiting: {}\n", output::one_line(&error.message)));
                 }
                 let interrupted = || CliError::new(Exit::Interrupted, "interrupted; nothing was changed");
-                pause(session, 5 * POLL).await.ok_or_else(interrupted)?;
+                pause(cli, 5 * POLL).await.ok_or_else(interrupted)?;
             }
             begun => return Ok(begun?),
         }
@@ -72,37 +72,37 @@ pub(super) async fn begin_with(
 }
 
 /// `None`: Ctrl-C.
-async fn pause(session: &mut CliContext<'_>, duration: Duration) -> Option<()> {
+async fn pause(cli: &mut CliContext<'_>, duration: Duration) -> Option<()> {
     tokio::select! {
         biased;
-        () = &mut session.interrupt => None,
+        () = &mut cli.interrupt => None,
         () = Runtime::sleep(duration) => Some(()),
     }
 }
 
 pub(super) async fn run(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     asked: &JobSubmission,
     args: JobArgs,
 ) -> Result<(), CliError> {
-    let plan = begin(session, name, asked).await?;
+    let plan = begin(cli, name, asked).await?;
     if plan.job.is_some() && plan.kind != JobKind::Point {
-        session.terminal.report(&render::plan(&plan));
+        cli.terminal.report(&render::plan(&plan));
     }
-    finish(session, &plan, args).await
+    finish(cli, &plan, args).await
 }
 
 /// Follows a job of the session `name` to its end. `about`: the session that tells why it failed.
 pub(in crate::cli) async fn until_done(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     id: &str,
     about: &str,
 ) -> Result<(SessionView, JobView), CliError> {
     let mut progress = Progress::default();
-    let ended = follow(session, name, id, &mut progress).await;
-    progress.end_line(session);
+    let ended = follow(cli, name, id, &mut progress).await;
+    progress.end_line(cli);
     let (view, job) = ended?;
     let Some(error) = &job.error else { return Ok((view, job)) };
     let step = job.steps.get(job.step as usize).map_or("", String::as_str);
@@ -122,57 +122,53 @@ pub(in crate::cli) async fn until_done(
 
 /// Follows a job to its end. `None`: it has succeeded.
 pub(in crate::cli) async fn error_of_job(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     id: &str,
 ) -> Result<Option<String>, CliError> {
     let mut progress = Progress::default();
-    let ended = follow(session, name, id, &mut progress).await;
-    progress.end_line(session);
+    let ended = follow(cli, name, id, &mut progress).await;
+    progress.end_line(cli);
     Ok(ended?.1.error.as_deref().map(output::one_line))
 }
 
 /// Follows the job of a plan, and prints the result.
-pub(super) async fn finish(
-    session: &mut CliContext<'_>,
-    plan: &JobPlan,
-    args: JobArgs,
-) -> Result<(), CliError> {
+pub(super) async fn finish(cli: &mut CliContext<'_>, plan: &JobPlan, args: JobArgs) -> Result<(), CliError> {
     let Some(id) = &plan.job else {
-        return session.show(args.format, plan, |plan, _| render::plan(plan) + "Nothing was changed.\n");
+        return cli.show(args.format, plan, |plan, _| render::plan(plan) + "Nothing was changed.\n");
     };
     if args.detach {
-        return session.show(args.format, plan, |_, _| format!("{id}\n"));
+        return cli.show(args.format, plan, |_, _| format!("{id}\n"));
     }
     let about = plan.point.as_ref().map_or(&plan.session, |point| &point.session);
-    let (view, job) = until_done(session, &plan.session, id, about).await?;
+    let (view, job) = until_done(cli, &plan.session, id, about).await?;
     for (name, id) in plan.along.iter().filter_map(|other| Some((&other.session, other.job.as_ref()?))) {
-        session.terminal.report(&format!("{} of {name}\n", render::kind(plan.kind)));
-        until_done(session, name, id, name).await?;
+        cli.terminal.report(&format!("{} of {name}\n", render::kind(plan.kind)));
+        until_done(cli, name, id, name).await?;
     }
     if matches!(job.kind, JobKind::Point | JobKind::Import) {
-        let point = session.client.inspect_point(&id.replacen("job", "pt", 1)).await?;
-        return session.show(args.format, &point, |point, _| render::new_point(point));
+        let point = cli.client.inspect_point(&id.replacen("job", "pt", 1)).await?;
+        return cli.show(args.format, &point, |point, _| render::new_point(point));
     }
     if job.kind == JobKind::Test {
-        let is_inconclusive = proof::warn_if_inconclusive(session, &plan.session, about).await?;
-        return session.show(args.format, &view, |_, _| render::tested(plan, &job, is_inconclusive));
+        let is_inconclusive = proof::warn_if_inconclusive(cli, &plan.session, about).await?;
+        return cli.show(args.format, &view, |_, _| render::tested(plan, &job, is_inconclusive));
     }
     // Only a project has folders, and they are elsewhere now. Its services may be ahead of restored data.
     let has_folders = view.volumes.values().any(|volume| volume.contains('/'));
     let project = if has_folders || job.kind == JobKind::Restore {
-        session.client.inspect_project(&view.name).await.ok()
+        cli.client.inspect_project(&view.name).await.ok()
     } else {
         None
     };
     let places =
         project.as_ref().map(crate::cli::deploy::whereabouts).filter(|_| has_folders).unwrap_or_default();
     let warnings = project.as_ref().map(crate::cli::deploy::warnings).unwrap_or_default();
-    session.show(args.format, &view, |view, _| render::done(plan, view, &job) + &places + &warnings)
+    cli.show(args.format, &view, |view, _| render::done(plan, view, &job) + &places + &warnings)
 }
 
 async fn follow(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     id: &str,
     progress: &mut Progress,
@@ -183,11 +179,11 @@ async fn follow(
     let mut heard = Instant::now();
     let mut last_seen = None;
     loop {
-        match session.client.inspect_session(name).await {
+        match cli.client.inspect_session(name).await {
             Ok(view) => match view.jobs.iter().find(|job| job.id == id).cloned() {
                 Some(job) if job.running => {
                     heard = Instant::now();
-                    progress.show(session, &job);
+                    progress.show(cli, &job);
                     last_seen = Some(job);
                 }
                 Some(job) => return Ok((view, job)),
@@ -201,7 +197,7 @@ async fn follow(
             Err(error) if error.is_transient() && heard.elapsed() < SILENCE_MAX => {}
             Err(error) => return Err(goes_on(error.into())),
         }
-        pause(session, POLL).await.ok_or_else(|| goes_on(interrupted(name, last_seen.as_ref())))?;
+        pause(cli, POLL).await.ok_or_else(|| goes_on(interrupted(name, last_seen.as_ref())))?;
     }
 }
 
@@ -215,11 +211,11 @@ fn interrupted(name: &str, job: Option<&JobView>) -> CliError {
 }
 
 /// Ends the job of a session, and says which data that leaves it with.
-pub(super) async fn cancel(session: &mut CliContext<'_>, name: &str) -> Result<SessionView, CliError> {
-    let view = session.client.cancel_job(name).await?;
+pub(super) async fn cancel(cli: &mut CliContext<'_>, name: &str) -> Result<SessionView, CliError> {
+    let view = cli.client.cancel_job(name).await?;
     if let Some(job) = view.jobs.iter().rfind(|job| !job.running) {
         let data = render::data_at(name, job).map(|data| format!("; {data}")).unwrap_or_default();
-        session.terminal.report(&format!("the {} was cancelled{data}\n", render::kind(job.kind)));
+        cli.terminal.report(&format!("the {} was cancelled{data}\n", render::kind(job.kind)));
     }
     Ok(view)
 }
@@ -233,33 +229,33 @@ struct Progress {
 }
 
 impl Progress {
-    fn show(&mut self, session: &mut CliContext<'_>, job: &JobView) {
+    fn show(&mut self, cli: &mut CliContext<'_>, job: &JobView) {
         // Steps that were over between two looks.
         for step in self.shown.as_ref().map_or(0, |((step, _), _)| step + 1)..job.step {
-            self.end_line(session);
+            self.end_line(cli);
             let name = job.steps.get(step as usize).map_or("", String::as_str);
-            session.terminal.report(&format!("[{}/{}] {name}\n", step + 1, job.steps.len()));
+            cli.terminal.report(&format!("[{}/{}] {name}\n", step + 1, job.steps.len()));
         }
         let (place, line) = ((job.step, job.error.clone()), render::step(job));
         let since = self.shown.as_ref().filter(|(shown, _)| *shown == place).map(|(_, at)| at.elapsed());
-        if session.terminal.stderr_is_terminal {
+        if cli.terminal.stderr_is_terminal {
             if since.is_none() {
-                self.end_line(session);
+                self.end_line(cli);
             }
             // Without wrapping, so that the next line replaces all of it.
-            session.terminal.report(&format!("\r\x1b[K\x1b[?7l{line}\x1b[?7h"));
+            cli.terminal.report(&format!("\r\x1b[K\x1b[?7l{line}\x1b[?7h"));
             self.is_line_open = true;
         } else if since.is_none_or(|since| since >= LINE_INTERVAL) {
-            session.terminal.report(&format!("{line}\n"));
+            cli.terminal.report(&format!("{line}\n"));
         } else {
             return;
         }
         self.shown = Some((place, Instant::now()));
     }
 
-    fn end_line(&mut self, session: &mut CliContext<'_>) {
+    fn end_line(&mut self, cli: &mut CliContext<'_>) {
         if std::mem::take(&mut self.is_line_open) {
-            session.terminal.report("\n");
+            cli.terminal.report("\n");
         }
     }
 }

@@ -11,25 +11,25 @@ use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{count, one_line, time};
 
 /// Nodes before release 0.26.0 have no notes, and neither has a session that does not exist.
-pub(super) async fn notes_of(session: &CliContext<'_>, name: &str) -> Result<PointNotes, ClientError> {
-    match session.client.point_notes(name).await {
+pub(super) async fn notes_of(cli: &CliContext<'_>, name: &str) -> Result<PointNotes, ClientError> {
+    match cli.client.point_notes(name).await {
         Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(PointNotes::default()),
         notes => notes,
     }
 }
 
 /// Says what a project's newest point has left out: a cache, or files in its dumps.
-pub(super) async fn warn_of_omissions(session: &mut CliContext<'_>, name: &str) {
+pub(super) async fn warn_of_omissions(cli: &mut CliContext<'_>, name: &str) {
     // The point exists, so the command has succeeded. `status` has the warning too.
-    if let Ok(PointNotes { omitted: Some(omitted), .. }) = notes_of(session, name).await {
-        session.terminal.report(&format!("warning: {}\n", one_line(&omitted)));
+    if let Ok(PointNotes { omitted: Some(omitted), .. }) = notes_of(cli, name).await {
+        cli.terminal.report(&format!("warning: {}\n", one_line(&omitted)));
     }
 }
 
 /// Refuses to take a project's name for its newest point, if that is from after a new beginning.
 /// `copy`: the value of `--as`.
 pub(super) async fn check_choice(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     target: Option<&str>,
     copy: Option<&str>,
@@ -37,22 +37,22 @@ pub(super) async fn check_choice(
     if name.parse::<PointId>().is_ok() {
         return Ok(());
     }
-    let notes = notes_of(session, name).await?;
+    let notes = notes_of(cli, name).await?;
     if notes.last_points.is_empty() && notes.before_deletion.is_none() {
         return Ok(());
     }
     let newest = match target {
         Some(target) => {
-            let copies = copies_in(session, target, name).await?.into_iter();
+            let copies = copies_in(cli, target, name).await?.into_iter();
             copies.max_by_key(|copy| (copy.current, copy.taken_at_ms)).map(|copy| (copy.id, copy.taken_at_ms))
         }
-        None => session.client.inspect_session(name).await?.newest.map(|point| (point.id, point.taken_at_ms)),
+        None => cli.client.inspect_session(name).await?.newest.map(|point| (point.id, point.taken_at_ms)),
     };
     let Some((newest, newest_at_ms)) = newest else { return Ok(()) };
 
     let mut options = copy.map_or_else(|| " --force".to_owned(), |copy| format!(" --as {copy}"));
     if let Some(id) = notes.before_deletion.as_ref().filter(|id| **id != newest) {
-        session.terminal.report(&format!(
+        cli.terminal.report(&format!(
             "warning: {newest} is from after `down --volumes`; `longshore restore {id}{options}` brings back the deleted data\n"
         ));
     }
@@ -66,17 +66,17 @@ pub(super) async fn check_choice(
                 "`longshore point restore {id}{options}` brings back the earlier data; for the newest data, give the id {newest} instead"
             )));
         }
-        session.terminal.report(&format!("warning: {what}; this restores the later {newest}\n"));
+        cli.terminal.report(&format!("warning: {what}; this restores the later {newest}\n"));
     }
     Ok(())
 }
 
 async fn copies_in(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     target: &str,
     name: &str,
 ) -> Result<Vec<TargetPointView>, ClientError> {
-    session.client.list_target_points(target, &TargetPointsQuery { session: Some(name.to_owned()) }).await
+    cli.client.list_target_points(target, &TargetPointsQuery { session: Some(name.to_owned()) }).await
 }
 
 fn rules(PointRetention { hourly, daily, monthly }: PointRetention) -> Retention {
@@ -89,7 +89,7 @@ fn keeps_fewer(new: PointRetention, old: PointRetention) -> bool {
 
 /// The number of points in the fleet that an edit no longer keeps.
 async fn expiring_points(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     present: &SessionView,
     edit: &SessionEdit,
 ) -> Result<usize, CliError> {
@@ -100,7 +100,7 @@ async fn expiring_points(
     if present.points == 0 || !keeps_less {
         return Ok(0);
     }
-    let points = session.client.list_points(&present.name).await?;
+    let points = cli.client.list_points(&present.name).await?;
     let own = points.iter().filter(|point| point.reason != "import");
     let periodic = rules(retention).keep(own.map(|point| point.taken_at_ms), u64::MAX);
     let expires = |point: &&PointView| {
@@ -112,7 +112,7 @@ async fn expiring_points(
 
 /// The same for the copies in the project's target, in words.
 async fn expiring_copies(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     present: &SessionView,
     edit: &SessionEdit,
 ) -> Result<Option<String>, CliError> {
@@ -126,13 +126,13 @@ async fn expiring_copies(
         return Ok(None);
     }
     let target = new.target.as_ref().filter(|name| *name != "default").unwrap_or(&old.target);
-    let Ok(mut copies) = copies_in(session, target, &present.name).await else {
+    let Ok(mut copies) = copies_in(cli, target, &present.name).await else {
         return Ok(Some(format!("up to {} in {target}", count(old.points as usize, "recovery point"))));
     };
     copies.retain(|copy| copy.current);
     let times = Vec::from_iter(copies.iter().map(|copy| copy.taken_at_ms));
     let mut kept = rules(retention).keep_in_target(&times, Runtime::unix_time_ms());
-    let points = session.client.list_points(&present.name).await?;
+    let points = cli.client.list_points(&present.name).await?;
     kept.extend(points.iter().filter(|point| point.pinned).map(|point| point.taken_at_ms));
     let expiring = copies.iter().filter(|copy| !kept.contains(&copy.taken_at_ms)).count();
     Ok((expiring > 0).then(|| format!("{} in {target}", count(expiring, "recovery point"))))
@@ -140,23 +140,21 @@ async fn expiring_copies(
 
 /// Says how many points an edit deletes, and asks on a terminal.
 pub(in crate::cli) async fn confirm_expiry(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     present: &SessionView,
     edit: &SessionEdit,
     yes: bool,
 ) -> Result<(), CliError> {
     let mut losses = Vec::new();
-    let points = expiring_points(session, present, edit).await?;
+    let points = expiring_points(cli, present, edit).await?;
     if points > 0 {
         losses.push(format!("{points} of {}", count(present.points as usize, "recovery point")));
     }
-    losses.extend(expiring_copies(session, present, edit).await?);
+    losses.extend(expiring_copies(cli, present, edit).await?);
     if losses.is_empty() {
         return Ok(());
     }
     let name = &present.name;
-    session
-        .terminal
-        .report(&format!("warning: the next backups of {name} delete {}\n", losses.join(", and ")));
-    session.terminal.confirm("Change the schedule?", yes)
+    cli.terminal.report(&format!("warning: the next backups of {name} delete {}\n", losses.join(", and ")));
+    cli.terminal.confirm("Change the schedule?", yes)
 }

@@ -221,44 +221,44 @@ impl PointCommand {
     }
 }
 
-pub(super) async fn point(session: &mut CliContext<'_>, command: PointCommand) -> Result<(), CliError> {
+pub(super) async fn point(cli: &mut CliContext<'_>, command: PointCommand) -> Result<(), CliError> {
     let subject = command.subject();
-    match (Box::pin(run(session, command)).await, subject) {
+    match (Box::pin(run(cli, command)).await, subject) {
         (Err(error), Some((verb, name))) if error.exit == Exit::Failed => {
-            Err(Box::pin(unknown::explain(session, verb, &name, error)).await)
+            Err(Box::pin(unknown::explain(cli, verb, &name, error)).await)
         }
         (ended, _) => ended,
     }
 }
 
-async fn run(session: &mut CliContext<'_>, command: PointCommand) -> Result<(), CliError> {
+async fn run(cli: &mut CliContext<'_>, command: PointCommand) -> Result<(), CliError> {
     match command {
         PointCommand::Create(CreateArgs { session: name, generation: Some(number), job, .. }) => {
-            generations::save(session, &name, number, job).await
+            generations::save(cli, &name, number, job).await
         }
         PointCommand::Create(CreateArgs { session: name, label, consistency, job, .. }) => {
             let submission = JobSubmission { label, consistency, ..JobSubmission::default() };
-            jobs::run(session, &name, &submission, job).await?;
-            last_points::warn_of_omissions(session, &name).await;
+            jobs::run(cli, &name, &submission, job).await?;
+            last_points::warn_of_omissions(cli, &name).await;
             Ok(())
         }
         PointCommand::Ls { session: name, from, list } => match from.name()? {
-            Some(target) => offsite::list_points(session, target, name, list).await,
-            None => ls(session, name, list).await,
+            Some(target) => offsite::list_points(cli, target, name, list).await,
+            None => ls(cli, name, list).await,
         },
-        PointCommand::Files(args) => files::list(session, args).await,
-        PointCommand::Get(args) => files::get(session, args).await,
+        PointCommand::Files(args) => files::list(cli, args).await,
+        PointCommand::Get(args) => files::get(cli, args).await,
         PointCommand::Restore(RestoreArgs { mut source, copy, dry_run, force, yes, from }) => {
-            last_points::check_choice(session, &source.point, from.name()?, copy.as_deref()).await?;
+            last_points::check_choice(cli, &source.point, from.name()?, copy.as_deref()).await?;
             if let Some(target) = from.name()? {
-                source.point = offsite::fetch_named(session, target, &source.point, yes).await?;
+                source.point = offsite::fetch_named(cli, target, &source.point, yes).await?;
             }
             let asked = JobSubmission { kind: JobKind::Restore, force, dry_run, ..JobSubmission::default() };
-            restore(session, source, copy, asked, yes).await
+            restore(cli, source, copy, asked, yes).await
         }
         PointCommand::Test(source) => {
             restore(
-                session,
+                cli,
                 source,
                 None,
                 JobSubmission { kind: JobKind::Test, ..JobSubmission::default() },
@@ -266,19 +266,19 @@ async fn run(session: &mut CliContext<'_>, command: PointCommand) -> Result<(), 
             )
             .await
         }
-        PointCommand::Verify(args) => verify(session, args).await,
-        PointCommand::Export(args) => files::export(session, args).await,
-        PointCommand::Import(args) => files::import(session, args).await,
+        PointCommand::Verify(args) => verify(cli, args).await,
+        PointCommand::Export(args) => files::export(cli, args).await,
+        PointCommand::Import(args) => files::import(cli, args).await,
         PointCommand::Pin { point, off } => {
-            let id = find(session, &point.point).await?.id;
-            let view = session.client.pin_point(&id, !off).await?;
+            let id = find(cli, &point.point).await?.id;
+            let view = cli.client.pin_point(&id, !off).await?;
             let not = if off { "no longer " } else { "" };
-            session.show(point.format.format, &view, |view, _| format!("{} is {not}pinned\n", view.id))
+            cli.show(point.format.format, &view, |view, _| format!("{} is {not}pinned\n", view.id))
         }
         PointCommand::Rm { points } => {
             for id in points {
-                let view = session.client.remove_point(&id).await?;
-                session.print(&format!("{} was removed\n", view.id))?;
+                let view = cli.client.remove_point(&id).await?;
+                cli.print(&format!("{} was removed\n", view.id))?;
             }
             Ok(())
         }
@@ -287,77 +287,77 @@ async fn run(session: &mut CliContext<'_>, command: PointCommand) -> Result<(), 
 
 /// The point with this id, or the newest one of the session with this name. An import counts if no
 /// other point is intact.
-async fn find(session: &CliContext<'_>, name: &str) -> Result<PointView, CliError> {
+async fn find(cli: &CliContext<'_>, name: &str) -> Result<PointView, CliError> {
     let numbers =
         name.strip_prefix("pt-").filter(|rest| rest.chars().all(|c| c.is_ascii_digit() || c == '-'));
     if numbers.is_some() {
-        return Ok(session.client.inspect_point(name).await?);
+        return Ok(cli.client.inspect_point(name).await?);
     }
-    if let Some(newest) = session.client.inspect_session(name).await?.newest {
+    if let Some(newest) = cli.client.inspect_session(name).await?.newest {
         return Ok(newest);
     }
-    let imports = session.client.list_points(name).await?.into_iter().filter(|point| !point.damaged);
+    let imports = cli.client.list_points(name).await?.into_iter().filter(|point| !point.damaged);
     imports.max_by_key(|point| point.taken_at_ms).ok_or_else(|| {
         CliError::new(Exit::Failed, format!("{name} has no intact recovery point"))
             .hint(format!("see `longshore point ls {name}`"))
     })
 }
 
-async fn ls(session: &mut CliContext<'_>, name: Option<String>, list: ListArgs) -> Result<(), CliError> {
+async fn ls(cli: &mut CliContext<'_>, name: Option<String>, list: ListArgs) -> Result<(), CliError> {
     let names = match name {
         Some(name) => vec![name],
         None => {
-            let all = session.client.list_sessions().await?.into_iter();
+            let all = cli.client.list_sessions().await?.into_iter();
             all.filter(|view| view.points > 0).map(|view| view.name).collect()
         }
     };
     let mut points = Vec::new();
     for name in names {
-        points.extend(session.client.list_points(&name).await?);
+        points.extend(cli.client.list_points(&name).await?);
     }
     match list.quiet {
-        true => session.print(&points.iter().map(|point| format!("{}\n", point.id)).collect::<String>()),
-        false => session.show(list.format, &points, |points, colour| render::points(points, colour)),
+        true => cli.print(&points.iter().map(|point| format!("{}\n", point.id)).collect::<String>()),
+        false => cli.show(list.format, &points, |points, colour| render::points(points, colour)),
     }
 }
 
 async fn restore(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     source: SourceArgs,
     copy: Option<String>,
     asked: JobSubmission,
     yes: bool,
 ) -> Result<(), CliError> {
-    let point = find(session, &source.point).await?;
+    let point = find(cli, &source.point).await?;
     if copy.as_ref() == Some(&point.session) {
         return Err(CliError::new(Exit::Usage, "a copy needs another name than its original"));
     }
     if let Some(name) = &copy {
-        warn_of_an_unusable_name(session, name);
+        warn_of_an_unusable_name(cli, name);
     }
     let submission = JobSubmission { point: Some(point.id), to: source.on, ..asked };
-    replacing::restore(session, &copy.unwrap_or(point.session), &submission, yes, source.job).await
+    replacing::restore(cli, &copy.unwrap_or(point.session), &submission, yes, source.job).await
 }
 
 /// Sessions take more names than compose files do, and released versions took them here.
-fn warn_of_an_unusable_name(session: &mut CliContext<'_>, name: &str) {
+fn warn_of_an_unusable_name(cli: &mut CliContext<'_>, name: &str) {
     if longshore_compose::project_name(name).as_deref() != Some(name) {
-        session.terminal.report(&format!(
+        cli.terminal.report(&format!(
             "warning: `up` cannot update a project named {}; a compose project has only a-z, 0-9, `_` and `-`\n",
             crate::cli::output::one_line(name)
         ));
     }
 }
 
-async fn verify(session: &mut CliContext<'_>, args: PointArgs) -> Result<(), CliError> {
-    let id = find(session, &args.point).await?.id;
-    let mut point = session.client.verify_point(&id).await?;
-    session.terminal.report(&format!("the holders are reading {id}\n"));
+async fn verify(cli: &mut CliContext<'_>, args: PointArgs) -> Result<(), CliError> {
+    let id = find(cli, &args.point).await?.id;
+    let mut point = cli.client.verify_point(&id).await?;
+    cli.terminal.report(&format!("the holders are reading {id}\n"));
     while point.holders.iter().any(|holder| holder.responds && holder.state == Holding::Verifying) {
         longshore_core::Runtime::sleep(VERIFY_POLL).await;
-        point = session.client.inspect_point(&id).await?;
+        point = cli.client.inspect_point(&id).await?;
     }
-    session.show(args.format.format, &point, |point, _| render::verified(point))?;
+    cli.show(args.format.format, &point, |point, _| render::verified(point))?;
     match point.holders.iter().all(|holder| holder.responds && holder.state == Holding::Complete) {
         true => Ok(()),
         false if point.damaged => Err(CliError::new(Exit::Failed, format!("{id} is damaged"))

@@ -8,12 +8,12 @@ use crate::cli::output::one_line;
 /// Returns whether it has warned. `tested`: the session with the result, which for a drill is the
 /// `project` itself.
 pub(in crate::cli) async fn warn_if_inconclusive(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     tested: &str,
     project: &str,
 ) -> Result<bool, CliError> {
-    let Some(why) = notes_of(session, tested).await?.inconclusive else { return Ok(false) };
-    session.terminal.report(&format!(
+    let Some(why) = notes_of(cli, tested).await?.inconclusive else { return Ok(false) };
+    cli.terminal.report(&format!(
         "warning: all data of {project} was read, but its restore is not proved: {}\n\
          note: a test has no internet and no cache, and none of the host's sockets, devices and privileges\n\
          hint: `longshore point restore {project} --as {project}-trial` starts a copy with all but the sockets\n",

@@ -40,42 +40,42 @@ fn notes(project: &str, generations: &[GenerationView]) -> Vec<String> {
 }
 
 /// Empty for a new copy, and if the node is older than the list of generations.
-pub(super) async fn known_generations(session: &CliContext<'_>, project: &str) -> Vec<GenerationView> {
-    session.client.list_generations(project).await.unwrap_or_default()
+pub(super) async fn known_generations(cli: &CliContext<'_>, project: &str) -> Vec<GenerationView> {
+    cli.client.list_generations(project).await.unwrap_or_default()
 }
 
-pub(super) fn report_notes(session: &mut CliContext<'_>, project: &str, generations: &[GenerationView]) {
+pub(super) fn report_notes(cli: &mut CliContext<'_>, project: &str, generations: &[GenerationView]) {
     for note in notes(project, generations) {
-        session.terminal.report(&format!("note: {}\n", one_line(&note)));
+        cli.terminal.report(&format!("note: {}\n", one_line(&note)));
     }
 }
 
 /// Call it before a restore, a move or a failover.
-pub(super) async fn announce(session: &mut CliContext<'_>, project: &str) {
-    let generations = known_generations(session, project).await;
-    report_notes(session, project, &generations);
+pub(super) async fn announce(cli: &mut CliContext<'_>, project: &str) {
+    let generations = known_generations(cli, project).await;
+    report_notes(cli, project, &generations);
 }
 
 /// Runs a restore or a test. On a terminal, it first shows the loss, and asks.
 pub(super) async fn restore(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     asked: &JobSubmission,
     yes: bool,
     args: JobArgs,
 ) -> Result<(), CliError> {
     if asked.kind == JobKind::Restore {
-        announce(session, name).await;
+        announce(cli, name).await;
     }
-    if yes || asked.dry_run || !session.terminal.stdin_is_terminal {
-        return jobs::run(session, name, asked, args).await;
+    if yes || asked.dry_run || !cli.terminal.stdin_is_terminal {
+        return jobs::run(cli, name, asked, args).await;
     }
 
-    let plan = jobs::begin(session, name, &JobSubmission { dry_run: true, ..asked.clone() }).await?;
-    session.terminal.report(&render::plan(&plan));
+    let plan = jobs::begin(cli, name, &JobSubmission { dry_run: true, ..asked.clone() }).await?;
+    cli.terminal.report(&render::plan(&plan));
     if render::replaces_data(&plan) {
-        session.terminal.confirm("Restore, and set these writes aside?", yes)?;
+        cli.terminal.confirm("Restore, and set these writes aside?", yes)?;
     }
-    let plan = jobs::begin(session, name, asked).await?;
-    jobs::finish(session, &plan, args).await
+    let plan = jobs::begin(cli, name, asked).await?;
+    jobs::finish(cli, &plan, args).await
 }

@@ -256,156 +256,156 @@ impl EditArgs {
 }
 
 pub(in crate::cli) async fn sessions(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     command: SessionCommand,
 ) -> Result<(), CliError> {
     match command {
-        SessionCommand::Ls(list) => ls(session, list).await,
-        SessionCommand::Get { name, key } => get(session, name, key).await,
-        SessionCommand::Rm { session: name, force, yes } => remove(session, &name, force, yes).await,
+        SessionCommand::Ls(list) => ls(cli, list).await,
+        SessionCommand::Get { name, key } => get(cli, name, key).await,
+        SessionCommand::Rm { session: name, force, yes } => remove(cli, &name, force, yes).await,
         SessionCommand::Create(args) => {
-            let view = create(session, &args).await?;
-            let wait = waits::describe_wait(session, &view).await;
-            session.show(args.name.format.format, &view, |view, _| render::session("session", view, &wait))
+            let view = create(cli, &args).await?;
+            let wait = waits::describe_wait(cli, &view).await;
+            cli.show(args.name.format.format, &view, |view, _| render::session("session", view, &wait))
         }
-        SessionCommand::Project(command) => project(session, "session", command).await,
+        SessionCommand::Project(command) => project(cli, "session", command).await,
     }
 }
 
 /// `noun`: the word that the user has typed.
 pub(in crate::cli) async fn project(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     noun: &str,
     command: ProjectCommand,
 ) -> Result<(), CliError> {
     let (view, format) = match command {
         ProjectCommand::Move { session: name, to, without_paths, job } => {
-            replacing::announce(session, &name).await;
+            replacing::announce(cli, &name).await;
             let asked =
                 JobSubmission { kind: JobKind::Move, to, force: without_paths, ..JobSubmission::default() };
-            return jobs::run(session, &name, &asked, job).await;
+            return jobs::run(cli, &name, &asked, job).await;
         }
         ProjectCommand::Generations(name) => {
-            return generations::list(session, &name.session, name.format.format).await;
+            return generations::list(cli, &name.session, name.format.format).await;
         }
         ProjectCommand::Accept(name) => {
-            return waits::accept(session, &name.session, name.format.format).await;
+            return waits::accept(cli, &name.session, name.format.format).await;
         }
-        ProjectCommand::Defaults(args) => return defaults::defaults(session, args).await,
-        ProjectCommand::Undo(args) => return generations::undo(session, args).await,
-        ProjectCommand::Failover(args) => return failover(session, args).await,
-        ProjectCommand::Set(args) => (set(session, &args).await?, args.name.format),
-        ProjectCommand::Inspect(name) => (session.client.inspect_session(&name.session).await?, name.format),
-        ProjectCommand::Cancel(name) => (jobs::cancel(session, &name.session).await?, name.format),
+        ProjectCommand::Defaults(args) => return defaults::defaults(cli, args).await,
+        ProjectCommand::Undo(args) => return generations::undo(cli, args).await,
+        ProjectCommand::Failover(args) => return failover(cli, args).await,
+        ProjectCommand::Set(args) => (set(cli, &args).await?, args.name.format),
+        ProjectCommand::Inspect(name) => (cli.client.inspect_session(&name.session).await?, name.format),
+        ProjectCommand::Cancel(name) => (jobs::cancel(cli, &name.session).await?, name.format),
     };
-    let wait = waits::describe_wait(session, &view).await;
-    session.show(format.format, &view, |view, _| render::session(noun, view, &wait))?;
-    defaults::note_origins(session, &view.name).await;
+    let wait = waits::describe_wait(cli, &view).await;
+    cli.show(format.format, &view, |view, _| render::session(noun, view, &wait))?;
+    defaults::note_origins(cli, &view.name).await;
     Ok(())
 }
 
-async fn set(session: &mut CliContext<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
+async fn set(cli: &mut CliContext<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
     let name = &args.name.session;
-    let present = match session.client.inspect_session(name).await {
+    let present = match cli.client.inspect_session(name).await {
         Ok(present) => present,
         // A project without data has no session at first. But a mistyped name must not look as if
         // it were protected now.
         Err(unknown) if matches!(&unknown, ClientError::Api { error, .. } if error.code == ErrorCode::NotFound) =>
         {
-            session.client.inspect_project(name).await.map_err(|_| unknown)?;
+            cli.client.inspect_project(name).await.map_err(|_| unknown)?;
             SessionView::default()
         }
         Err(error) => return Err(error.into()),
     };
     let edit = args.edit(&present)?;
-    waits::check_fleet(session, args.schedule.wait).await?;
-    confirm_expiry(session, &present, &edit, args.yes).await?;
-    let view = session.client.edit_session(name, &edit).await?;
-    waits::set_wait(session, name, args.schedule.wait).await?;
-    session.terminal.report(&args.notes());
+    waits::check_fleet(cli, args.schedule.wait).await?;
+    confirm_expiry(cli, &present, &edit, args.yes).await?;
+    let view = cli.client.edit_session(name, &edit).await?;
+    waits::set_wait(cli, name, args.schedule.wait).await?;
+    cli.terminal.report(&args.notes());
     if let Some(warning) = shortfall(&view) {
-        session.terminal.report(&warning);
+        cli.terminal.report(&warning);
     }
     Ok(view)
 }
 
-async fn create(session: &mut CliContext<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
+async fn create(cli: &mut CliContext<'_>, args: &EditArgs) -> Result<SessionView, CliError> {
     let name = &args.name.session;
-    if session.client.inspect_session(name).await.is_ok_and(|view| view.version > 0) {
+    if cli.client.inspect_session(name).await.is_ok_and(|view| view.version > 0) {
         return Err(CliError::new(Exit::Failed, format!("the session {name} exists"))
             .hint(format!("change it with `longshore project set {name}`")));
     }
     let edit = SessionEdit { if_version: Some(0), ..args.edit(&SessionView::default())? };
-    waits::check_fleet(session, args.schedule.wait).await?;
-    let view = session.client.edit_session(name, &edit).await?;
-    waits::set_wait(session, name, args.schedule.wait).await?;
-    session.terminal.report(&args.notes());
+    waits::check_fleet(cli, args.schedule.wait).await?;
+    let view = cli.client.edit_session(name, &edit).await?;
+    waits::set_wait(cli, name, args.schedule.wait).await?;
+    cli.terminal.report(&args.notes());
     Ok(view)
 }
 
-async fn ls(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
-    let all = session.client.list_sessions().await?;
+async fn ls(cli: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
+    let all = cli.client.list_sessions().await?;
     match list.quiet {
-        true => session.print(&all.iter().map(|view| format!("{}\n", view.name)).collect::<String>()),
-        false => session.show(list.format, &all, |all, colour| render::sessions(all, colour)),
+        true => cli.print(&all.iter().map(|view| format!("{}\n", view.name)).collect::<String>()),
+        false => cli.show(list.format, &all, |all, colour| render::sessions(all, colour)),
     }
 }
 
-async fn get(session: &mut CliContext<'_>, name: NameArgs, key: Option<String>) -> Result<(), CliError> {
-    let state = session.client.session_state(&name.session).await?;
+async fn get(cli: &mut CliContext<'_>, name: NameArgs, key: Option<String>) -> Result<(), CliError> {
+    let state = cli.client.session_state(&name.session).await?;
     let Some(key) = key else {
         let line = |(key, value): (&String, &String)| format!("{key}={}\n", output::one_line(value));
-        return session.show(name.format.format, &state, |all, _| all.state.iter().map(line).collect());
+        return cli.show(name.format.format, &state, |all, _| all.state.iter().map(line).collect());
     };
     let missing = || CliError::new(Exit::Failed, format!("{} has no key {key:?}", name.session));
     let value = state.state.get(&key).ok_or_else(missing)?;
     match output::is_json(name.format.format) {
-        true => session.print(&output::json(value)),
-        false => session.terminal.print_value(format!("{value}\n").as_bytes()),
+        true => cli.print(&output::json(value)),
+        false => cli.terminal.print_value(format!("{value}\n").as_bytes()),
     }
 }
 
-async fn remove(session: &mut CliContext<'_>, name: &str, force: bool, yes: bool) -> Result<(), CliError> {
-    let points = session.client.inspect_session(name).await?.points;
+async fn remove(cli: &mut CliContext<'_>, name: &str, force: bool, yes: bool) -> Result<(), CliError> {
+    let points = cli.client.inspect_session(name).await?.points;
     if force && points > 0 {
         let points = output::count(points as usize, "recovery point");
-        session.terminal.confirm(&format!("Remove {name} and its {points} for good?"), yes)?;
+        cli.terminal.confirm(&format!("Remove {name} and its {points} for good?"), yes)?;
     }
-    let present = replacing::known_generations(session, name).await.pop().unwrap_or_default();
-    let view = session.client.remove_session(name, force).await?;
+    let present = replacing::known_generations(cli, name).await.pop().unwrap_or_default();
+    let view = cli.client.remove_session(name, force).await?;
     let stays = |old: &RetainedVolume| format!("  the volume {} stays on {}\n", old.name, old.node);
     let runs = view.runs.iter().map(|run| format!("  {run} goes on running, without points\n"));
     let renamed = present.volumes.iter().filter(|volume| volume.name != volume.on_engine);
     let renamed = renamed.map(|it| format!("  the data of {} is in the volume {}\n", it.name, it.on_engine));
     let left: String = runs.chain(renamed).chain(view.retained.iter().map(stays)).collect();
-    session.print(&format!("{name} was removed\n{left}"))
+    cli.print(&format!("{name} was removed\n{left}"))
 }
 
 pub(in crate::cli) async fn volumes(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     command: VolumeCommand,
 ) -> Result<(), CliError> {
     let VolumeCommand::Ls { retained, list } = command;
     if !retained {
-        return engines::volumes(session, list).await;
+        return engines::volumes(cli, list).await;
     }
     let node = match &list.on {
-        Some(node) => Some(session.client.inspect_node(node).await?.name),
+        Some(node) => Some(cli.client.inspect_node(node).await?.name),
         None => None,
     };
-    let mut all = session.client.list_sessions().await?;
+    let mut all = cli.client.list_sessions().await?;
     all.iter_mut()
         .for_each(|view| view.retained.retain(|old| node.as_ref().is_none_or(|node| *node == old.node)));
     let pairs = || all.iter().flat_map(|view| view.retained.iter().map(move |old| (&view.name, old)));
     if list.list.quiet {
-        return session.print(&pairs().map(|(_, old)| format!("{}\n", old.name)).collect::<String>());
+        return cli.print(&pairs().map(|(_, old)| format!("{}\n", old.name)).collect::<String>());
     }
     let row = |(name, old): (&String, &RetainedVolume)| {
         [old.name.clone(), old.node.clone(), name.clone(), output::span(old.expires_in_ms)]
             .map(Text::from)
             .into()
     };
-    session.show(list.list.format, &pairs().map(|(_, old)| old).collect::<Vec<_>>(), |_, colour| {
+    cli.show(list.list.format, &pairs().map(|(_, old)| old).collect::<Vec<_>>(), |_, colour| {
         output::table(&["VOLUME", "NODE", "SESSION", "EXPIRES IN"], pairs().map(row).collect(), colour)
     })
 }

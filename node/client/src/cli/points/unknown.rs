@@ -14,17 +14,12 @@ fn is_missing<T>(reply: Result<T, ClientError>) -> bool {
 
 /// Replaces the `error` of a command about `name`, if the fleet has no session of that name.
 /// `verb`: the command, as it is typed in a project's folder.
-pub(super) async fn explain(
-    session: &mut CliContext<'_>,
-    verb: &str,
-    name: &str,
-    error: CliError,
-) -> CliError {
-    if name.parse::<PointId>().is_ok() || !is_missing(session.client.inspect_session(name).await) {
+pub(super) async fn explain(cli: &mut CliContext<'_>, verb: &str, name: &str, error: CliError) -> CliError {
+    if name.parse::<PointId>().is_ok() || !is_missing(cli.client.inspect_session(name).await) {
         return error;
     }
     let refusal = |message: String, hint: String| CliError::new(error.exit, message).hint(hint);
-    if !is_missing(session.client.inspect_project(name).await) {
+    if !is_missing(cli.client.inspect_project(name).await) {
         // The node says why it has nothing to back up.
         if verb == "backup" {
             return error;
@@ -32,13 +27,13 @@ pub(super) async fn explain(
         return refusal(format!("{name} has no backups"), format!("`longshore backup {name}` makes one"));
     }
 
-    let own = own_project(session.terminal).map(|(own, _)| own);
+    let own = own_project(cli.terminal).map(|(own, _)| own);
     if own.as_deref() == Some(name) {
         let message = format!("{name} is not deployed, and has no backups in this fleet");
         return refusal(message, "deploy it with `longshore up -d`".to_owned());
     }
     if let Some(own) = &own
-        && folder_has_service(name, session.terminal)
+        && folder_has_service(name, cli.terminal)
     {
         let message = format!("{name} is a service, and a backup has the whole project");
         return refusal(message, format!("run `longshore {verb} {own}`"));

@@ -22,10 +22,10 @@ pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
 
 /// Call it before any change. Otherwise automatic failover could be turned on without its wait.
 pub(in crate::cli) async fn check_fleet(
-    session: &CliContext<'_>,
+    cli: &CliContext<'_>,
     wait: Option<Duration>,
 ) -> Result<(), CliError> {
-    if wait.is_some() && FormatLevel::known_by(&session.client.status().await?.formats) < FormatLevel::V0_27 {
+    if wait.is_some() && FormatLevel::known_by(&cli.client.status().await?.formats) < FormatLevel::V0_27 {
         return Err(CliError::new(Exit::Failed, "--wait needs release 0.27.0 on all nodes")
             .hint("nothing was changed; `longshore node ls` shows their versions"));
     }
@@ -33,15 +33,15 @@ pub(in crate::cli) async fn check_fleet(
 }
 
 pub(in crate::cli) async fn set_wait(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     name: &str,
     wait: Option<Duration>,
 ) -> Result<(), CliError> {
     let Some(wait) = wait else { return Ok(()) };
     let wait_ms = wait.as_millis() as u64;
-    let details = session.client.edit_failover(name, &FailoverEdit::wait(wait_ms)).await?;
+    let details = cli.client.edit_failover(name, &FailoverEdit::wait(wait_ms)).await?;
     if details.wait_ms.is_some_and(|ms| ms > wait_ms) {
-        session.terminal.report(&format!(
+        cli.terminal.report(&format!(
             "note: the wait of {} applies once the host of {name} has learned of it\n",
             span(wait_ms)
         ));
@@ -50,11 +50,11 @@ pub(in crate::cli) async fn set_wait(
 }
 
 /// For `project inspect`. Empty without automatic failover, and if the node is older than 0.27.0.
-pub(super) async fn describe_wait(session: &CliContext<'_>, view: &SessionView) -> String {
+pub(super) async fn describe_wait(cli: &CliContext<'_>, view: &SessionView) -> String {
     if view.failover.is_none() {
         return String::new();
     }
-    match session.client.inspect_failover(&view.name).await {
+    match cli.client.inspect_failover(&view.name).await {
         Ok(FailoverDetails { wait_ms: Some(wait_ms), lease_ms: Some(lease_ms), .. }) => {
             let mut text = format!(
                 "{}; a host that is cut off freezes the containers after {}",
@@ -70,9 +70,9 @@ pub(super) async fn describe_wait(session: &CliContext<'_>, view: &SessionView) 
     }
 }
 
-pub(super) async fn accept(session: &mut CliContext<'_>, name: &str, format: Format) -> Result<(), CliError> {
-    let accepted = session.client.edit_failover(name, &FailoverEdit::accept()).await?.set_aside;
-    session.show(format, &accepted, |accepted, _| {
+pub(super) async fn accept(cli: &mut CliContext<'_>, name: &str, format: Format) -> Result<(), CliError> {
+    let accepted = cli.client.edit_failover(name, &FailoverEdit::accept()).await?.set_aside;
+    cli.show(format, &accepted, |accepted, _| {
         let mut text = String::new();
         for writes in accepted {
             let from = output::time(writes.from_at_ms);

@@ -154,33 +154,31 @@ fn action_parser() -> PossibleValuesParser {
     PossibleValuesParser::new(["pull", "run", "push", "tag"])
 }
 
-pub(super) async fn policy(session: &mut CliContext<'_>, command: PolicyCommand) -> Result<(), CliError> {
+pub(super) async fn policy(cli: &mut CliContext<'_>, command: PolicyCommand) -> Result<(), CliError> {
     match command {
-        PolicyCommand::Suggest => suggest(session).await,
-        PolicyCommand::Test(args) => test(session, args).await,
-        PolicyCommand::Replay(args) => replay(session, args).await,
+        PolicyCommand::Suggest => suggest(cli).await,
+        PolicyCommand::Test(args) => test(cli, args).await,
+        PolicyCommand::Replay(args) => replay(cli, args).await,
         PolicyCommand::Set(SetArgs { file, change }) => {
             let ChangeArgs { if_revision, note, format } = change;
-            let document = read_document(session, &file)?;
+            let document = read_document(cli, &file)?;
             let update = PolicyUpdate { document, if_revision, note };
-            let set = session.client.set_policy(&update).await.map_err(|error| in_file(&file, error))?;
-            session
-                .show(format.format, &set, |set, _| format!("policy revision {} is in force\n", set.revision))
+            let set = cli.client.set_policy(&update).await.map_err(|error| in_file(&file, error))?;
+            cli.show(format.format, &set, |set, _| format!("policy revision {} is in force\n", set.revision))
         }
         PolicyCommand::Show { revision, format } => {
-            let policy = session.client.policy(revision).await?;
+            let policy = cli.client.policy(revision).await?;
             if policy.document.is_empty() {
-                session.terminal.report("the fleet has no policy: every image is allowed\n");
+                cli.terminal.report("the fleet has no policy: every image is allowed\n");
             }
-            session.show(format.format, &policy, |policy, _| policy.document.clone())
+            cli.show(format.format, &policy, |policy, _| policy.document.clone())
         }
-        PolicyCommand::Diff { other } => compare(session, &other).await,
-        PolicyCommand::Log(list) => log(session, list).await,
+        PolicyCommand::Diff { other } => compare(cli, &other).await,
+        PolicyCommand::Log(list) => log(cli, list).await,
         PolicyCommand::Rollback { revision, change } => {
             let ChangeArgs { if_revision, note, format } = change;
-            let set =
-                session.client.roll_policy_back(&PolicyRollback { revision, if_revision, note }).await?;
-            session.show(format.format, &set, |set, _| {
+            let set = cli.client.roll_policy_back(&PolicyRollback { revision, if_revision, note }).await?;
+            cli.show(format.format, &set, |set, _| {
                 format!(
                     "policy revision {} is in force, with the text of revision {revision}\n",
                     set.revision
@@ -190,25 +188,25 @@ pub(super) async fn policy(session: &mut CliContext<'_>, command: PolicyCommand)
     }
 }
 
-async fn suggest(session: &mut CliContext<'_>) -> Result<(), CliError> {
-    let PolicySuggestion { document, missing } = session.client.suggest_policy().await?;
+async fn suggest(cli: &mut CliContext<'_>) -> Result<(), CliError> {
+    let PolicySuggestion { document, missing } = cli.client.suggest_policy().await?;
     for MissingNode { node, why } in missing {
-        session.terminal.report(&format!("note: the images of {node} are missing: {why}\n"));
+        cli.terminal.report(&format!("note: the images of {node} are missing: {why}\n"));
     }
-    session.print(&document)
+    cli.print(&document)
 }
 
-async fn test(session: &mut CliContext<'_>, args: TestArgs) -> Result<(), CliError> {
+async fn test(cli: &mut CliContext<'_>, args: TestArgs) -> Result<(), CliError> {
     let TestArgs { image, user, action, resolve, format } = args;
     let query = PolicyQuery { image, action: Some(action), user };
-    let decision = session.client.test_policy(&query).await?;
-    session.show(format.format, &decision, |decision, _| decision_text(decision))?;
+    let decision = cli.client.test_policy(&query).await?;
+    cli.show(format.format, &decision, |decision, _| decision_text(decision))?;
     if resolve {
         let text = match addresses(&decision.image) {
             Ok((host, addresses)) => format!("{host} has the addresses {addresses}\n"),
             Err(error) => format!("{error}\n"),
         };
-        session.terminal.report(&text);
+        cli.terminal.report(&text);
     }
     if decision.allowed { Ok(()) } else { Err(CliError::quiet(Exit::Denied)) }
 }
@@ -249,13 +247,13 @@ fn addresses(image: &str) -> Result<(String, String), String> {
     Ok((host.to_owned(), found.join(" ")))
 }
 
-async fn replay(session: &mut CliContext<'_>, args: ReplayArgs) -> Result<(), CliError> {
+async fn replay(cli: &mut CliContext<'_>, args: ReplayArgs) -> Result<(), CliError> {
     let ReplayArgs { file, since, format } = args;
-    let document = read_document(session, &file)?;
+    let document = read_document(cli, &file)?;
     let since_ms = Runtime::unix_time_ms().saturating_sub(since.as_millis() as u64);
-    let result = session.client.replay_policy(&PolicyReplay { document, since_ms }).await;
+    let result = cli.client.replay_policy(&PolicyReplay { document, since_ms }).await;
     let result = result.map_err(|error| in_file(&file, error))?;
-    session.show(format.format, &result, |result, colour| {
+    cli.show(format.format, &result, |result, colour| {
         let PolicyReplayView { operations, refused, reasons, truncated } = result;
         let of = if *truncated { "the last " } else { "" };
         let mut text = format!("would have refused {refused} of {of}{operations} actions");
@@ -271,31 +269,31 @@ async fn replay(session: &mut CliContext<'_>, args: ReplayArgs) -> Result<(), Cl
     })
 }
 
-async fn compare(session: &mut CliContext<'_>, other: &Path) -> Result<(), CliError> {
+async fn compare(cli: &mut CliContext<'_>, other: &Path) -> Result<(), CliError> {
     let revision = other.to_str().and_then(|text| text.parse::<u64>().ok());
-    let current = session.client.policy(None).await?;
+    let current = cli.client.policy(None).await?;
     let now = format!("revision {}", current.revision);
     let text = match revision {
         Some(revision) => {
-            let earlier = session.client.policy(Some(revision)).await?;
+            let earlier = cli.client.policy(Some(revision)).await?;
             diff::unified((&format!("revision {revision}"), &earlier.document), (&now, &current.document))
         }
         None => {
-            let document = read_document(session, other)?;
+            let document = read_document(cli, other)?;
             diff::unified((&now, &current.document), (&other.display().to_string(), &document))
         }
     };
-    session.print(&text)
+    cli.print(&text)
 }
 
-async fn log(session: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
-    let revisions = session.client.list_policy_revisions().await?;
+async fn log(cli: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
+    let revisions = cli.client.list_policy_revisions().await?;
     if list.quiet {
         let numbers: String = revisions.iter().map(|record| format!("{}\n", record.revision)).collect();
-        return session.print(&numbers);
+        return cli.print(&numbers);
     }
     let now_ms = Runtime::unix_time_ms();
-    session.show(list.format, &revisions, |revisions, colour| {
+    cli.show(list.format, &revisions, |revisions, colour| {
         let row = |record: &PolicyRevisionView| -> Vec<Text> {
             vec![
                 record.revision.to_string().into(),
@@ -328,13 +326,13 @@ fn name(file: &Path) -> String {
 }
 
 /// Reads a policy from a file or from standard input.
-fn read_document(session: &mut CliContext<'_>, file: &Path) -> Result<String, CliError> {
+fn read_document(cli: &mut CliContext<'_>, file: &Path) -> Result<String, CliError> {
     let failed = |why: String| CliError::new(Exit::Usage, format!("{}: {why}", name(file)));
     let mut bytes = Vec::new();
     // One byte more than the limit, to detect a larger file.
     let limit = DOCUMENT_BYTES_MAX as u64 + 1;
     let read = match file == Path::new("-") {
-        true => (&mut session.terminal.stdin).take(limit).read_to_end(&mut bytes),
+        true => (&mut cli.terminal.stdin).take(limit).read_to_end(&mut bytes),
         false => File::open(file).and_then(|file| file.take(limit).read_to_end(&mut bytes)),
     };
     read.map_err(|error| failed(format!("cannot be read: {error}")))?;

@@ -187,7 +187,7 @@ pub(super) fn scale(
     match command {
         ScaleCommand::Try(args) => trial::run(&args, terminal),
         ScaleCommand::Fleet(command) => {
-            CliContext::with(global, terminal, async |s| in_fleet(s, command).await)
+            CliContext::with(global, terminal, async |cli| in_fleet(cli, command).await)
         }
     }
 }
@@ -207,9 +207,9 @@ impl FleetCommand {
     }
 }
 
-async fn in_fleet(session: &mut CliContext<'_>, mut command: FleetCommand) -> Result<(), CliError> {
+async fn in_fleet(cli: &mut CliContext<'_>, mut command: FleetCommand) -> Result<(), CliError> {
     if let Some(name) = command.service()
-        && let Some(project) = super::deploy::own_services(session, std::slice::from_ref(name)).await
+        && let Some(project) = super::deploy::own_services(cli, std::slice::from_ref(name)).await
     {
         *name = format!("{}-{name}", project.name);
     }
@@ -226,43 +226,42 @@ async fn in_fleet(session: &mut CliContext<'_>, mut command: FleetCommand) -> Re
                 return Err(CliError::new(Exit::Usage, "no setting is given")
                     .hint(format!("such as `longshore scale set {} --max 10 --cpu 70%`", run.run)));
             }
-            edit(session, run, asked).await
+            edit(cli, run, asked).await
         }
-        FleetCommand::Pause(run) => edit(session, run, paused(true)).await,
-        FleetCommand::Resume(run) => edit(session, run, paused(false)).await,
+        FleetCommand::Pause(run) => edit(cli, run, paused(true)).await,
+        FleetCommand::Resume(run) => edit(cli, run, paused(false)).await,
         FleetCommand::Rm(RunArgs { run, format }) => {
-            let view = session.client.remove_scaling(&run).await?;
-            session.show(format.format, &view, |view, _| explain::policy(view))
+            let view = cli.client.remove_scaling(&run).await?;
+            cli.show(format.format, &view, |view, _| explain::policy(view))
         }
-        FleetCommand::Report { run, load } => Ok(session.client.report_load(&run, load).await.map(drop)?),
+        FleetCommand::Report { run, load } => Ok(cli.client.report_load(&run, load).await.map(drop)?),
         FleetCommand::Explain(RunArgs { run, format }) => {
-            let view = session.client.inspect_scaling(&run, None).await?;
-            session.show(format.format, &view, |view, _| explain::explain(view))
+            let view = cli.client.inspect_scaling(&run, None).await?;
+            cli.show(format.format, &view, |view, _| explain::explain(view))
         }
         FleetCommand::History { run: RunArgs { run, format }, since } => {
-            let mut view = session.client.inspect_scaling(&run, Some(millis(since))).await?;
+            let mut view = cli.client.inspect_scaling(&run, Some(millis(since))).await?;
             let first_ms = longshore_core::Runtime::unix_time_ms().saturating_sub(millis(since));
             view.decisions.retain(|decision| decision.at_ms >= first_ms);
             view.anomalies.retain(|anomaly| anomaly.at_ms >= first_ms);
-            session.show(format.format, &view, history::render)
+            cli.show(format.format, &view, history::render)
         }
         FleetCommand::Ls(list) => {
-            let all = session.client.list_scaling().await?;
+            let all = cli.client.list_scaling().await?;
             match list.quiet {
-                true => session.print(&all.iter().map(|view| format!("{}\n", view.run)).collect::<String>()),
-                false => session.show(list.format, &all, |all, colour| explain::list(all, colour)),
+                true => cli.print(&all.iter().map(|view| format!("{}\n", view.run)).collect::<String>()),
+                false => cli.show(list.format, &all, |all, colour| explain::list(all, colour)),
             }
         }
     }
 }
 
-async fn edit(session: &mut CliContext<'_>, args: RunArgs, edit: ScaleEdit) -> Result<(), CliError> {
-    let view = session.client.edit_scaling(&args.run, &edit).await?;
-    session.show(args.format.format, &view, |view, _| explain::policy(view))?;
+async fn edit(cli: &mut CliContext<'_>, args: RunArgs, edit: ScaleEdit) -> Result<(), CliError> {
+    let view = cli.client.edit_scaling(&args.run, &edit).await?;
+    cli.show(args.format.format, &view, |view, _| explain::policy(view))?;
     if let Some(ScaleGoal::Load(_)) = edit.goal {
         let run = args.run;
-        session
-            .terminal
+        cli.terminal
             .report(&format!("note: run `longshore scale report {run} LOAD` at least twice a minute\n"));
     }
     Ok(())

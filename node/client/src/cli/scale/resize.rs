@@ -38,7 +38,7 @@ fn count(run: &RunView, state: CopyStateView) -> usize {
 
 /// Returns the run once no copy is down or starting, or the rest makes no progress.
 pub(in crate::cli) async fn until_up(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut run: RunView,
 ) -> Result<RunView, CliError> {
     let (mut shown, mut progressed) = (None, Instant::now());
@@ -50,25 +50,25 @@ pub(in crate::cli) async fn until_up(
             return Ok(run);
         }
         if shown.replace(up) != Some(up) {
-            session.terminal.report(&format!("{up} of {} up\n", run.copies.len()));
+            cli.terminal.report(&format!("{up} of {} up\n", run.copies.len()));
         }
         tokio::select! {
             biased;
-            () = &mut session.interrupt => {
+            () = &mut cli.interrupt => {
                 return Err(CliError::new(Exit::Interrupted, "interrupted; the fleet goes on starting the containers"));
             }
-            () = Runtime::sleep(POLL) => run = session.client.inspect_run(&run.id).await?,
+            () = Runtime::sleep(POLL) => run = cli.client.inspect_run(&run.id).await?,
         }
     }
 }
 
-pub(in crate::cli) async fn resize(session: &mut CliContext<'_>, args: ResizeArgs) -> Result<(), CliError> {
-    let mut run = session.client.resize_run(&args.run, args.copies).await?;
+pub(in crate::cli) async fn resize(cli: &mut CliContext<'_>, args: ResizeArgs) -> Result<(), CliError> {
+    let mut run = cli.client.resize_run(&args.run, args.copies).await?;
     let waits = !args.detach && !run.stopped;
     if waits {
-        run = until_up(session, run).await?;
+        run = until_up(cli, run).await?;
     }
-    session.show(args.format.format, &run, |run, colour| render_runs(std::slice::from_ref(run), colour))?;
+    cli.show(args.format.format, &run, |run, colour| render_runs(std::slice::from_ref(run), colour))?;
     if waits { check_started(&run) } else { Ok(()) }
 }
 

@@ -112,7 +112,7 @@ pub(super) fn snapshot(
 ) -> Result<(), CliError> {
     match command {
         SnapshotCommand::Save(args) => {
-            CliContext::with(global, terminal, async |s| save::save(s, args).await)
+            CliContext::with(global, terminal, async |cli| save::save(cli, args).await)
         }
         SnapshotCommand::Inspect(args) => inspect(args, terminal),
         SnapshotCommand::Restore(args) => restore(global, args, terminal, server),

@@ -19,19 +19,18 @@ use longshore_api::types::SnapshotQuery;
 /// Maximum number of pieces that wait for the disk.
 const PIECES_WAITING: usize = 16;
 
-pub(super) async fn save(session: &mut CliContext<'_>, args: SaveArgs) -> Result<(), CliError> {
+pub(super) async fn save(cli: &mut CliContext<'_>, args: SaveArgs) -> Result<(), CliError> {
     if !args.force && args.file.symlink_metadata().is_ok() {
         return Err(exists(&args.file));
     }
-    let passphrase = args.passphrase.get(session.terminal, true)?;
+    let passphrase = args.passphrase.get(cli.terminal, true)?;
     let query = SnapshotQuery { stale: args.stale, without_keys: args.without_keys };
-    let stream = session.client.save_snapshot(query).await?;
+    let stream = cli.client.save_snapshot(query).await?;
     let (pieces, received) = mpsc::channel(PIECES_WAITING);
     let (steps, steps_done) = mpsc::unbounded_channel();
     let (file, force) = (args.file.clone(), args.force);
     let writing = Runtime::blocking(move || write(&file, force, &passphrase, received, &steps));
-    let (sent, written) =
-        futures_util::future::join(send(session, stream, pieces, steps_done), writing).await;
+    let (sent, written) = futures_util::future::join(send(cli, stream, pieces, steps_done), writing).await;
     let written = written.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?;
     // If the node's stream failed, the file is incomplete for that reason: report it first.
     sent?;
@@ -42,7 +41,7 @@ pub(super) async fn save(session: &mut CliContext<'_>, args: SaveArgs) -> Result
         }
         WriteError::Snapshot(error) => unusable(&args.file, &error),
     })?;
-    show(session.terminal, args.format, &view)
+    show(cli.terminal, args.format, &view)
 }
 
 fn exists(file: &Path) -> CliError {
@@ -55,7 +54,7 @@ type Step = (usize, usize, u64);
 
 /// Passes the pieces to the writer and reports progress. Stops reading when the writer has stopped.
 async fn send(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut stream: Download,
     pieces: mpsc::Sender<Bytes>,
     mut steps_done: mpsc::UnboundedReceiver<Step>,
@@ -65,14 +64,14 @@ async fn send(
     loop {
         tokio::select! {
             biased;
-            () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+            () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
             step = steps_done.recv() => match step {
                 Some((parts, of, bytes)) => {
                     let text = format!("saved {parts} of {of} groups, {}", output::bytes(bytes));
-                    progress.report(&text, parts == of, session.terminal);
+                    progress.report(&text, parts == of, cli.terminal);
                 }
                 None => {
-                    progress.end(session.terminal);
+                    progress.end(cli.terminal);
                     return Ok(());
                 }
             },

@@ -146,13 +146,13 @@ fn ctrl_c_stops_waiting_and_not_the_drain() {
             cx.waker().wake_by_ref();
             std::task::Poll::Pending
         }));
-        let mut session = super::super::cli_context::CliContext {
+        let mut cli = super::super::cli_context::CliContext {
             client,
             others: Vec::new(),
             terminal: &mut terminal,
             interrupt,
         };
-        super::super::drain::follow(&mut session, "n2", "beta", None).await
+        super::super::drain::follow(&mut cli, "n2", "beta", None).await
     });
     assert_eq!(ran.unwrap().unwrap_err().exit, Exit::Interrupted);
     assert!(stderr.text().ends_with("The drain goes on. Follow it with: longshore node drain beta\n"));

@@ -227,9 +227,9 @@ fn deploy_warns_about_unknown_copies_unless_node_or_role_cannot_tell() {
     ] {
         site.fleet.fail("list_stored_images", [ApiError::new(code, message)]);
         let ((mut terminal, _, stderr), interrupt) = (terminal(""), Box::pin(std::future::pending()));
-        let mut session =
+        let mut cli =
             CliContext { client: client.clone(), others: Vec::new(), terminal: &mut terminal, interrupt };
-        block_on(wait_for_project(&mut session, "shop")).unwrap();
+        block_on(wait_for_project(&mut cli, "shop")).unwrap();
         assert_eq!(!stderr.text().is_empty(), warns, "{code:?}");
     }
 }

@@ -213,8 +213,8 @@ fn ctrl_c_leaves_the_operation_running() {
         let client = Client::new(Target::Unix(site.socket.clone()));
         let views = OperationFollower::of(client.clone(), "op1".into(), None);
         let interrupt = Box::pin(async move { watched(&fleet, 1).await });
-        let mut session = CliContext { client, others: vec![], terminal: &mut terminal, interrupt };
-        follow_to_end(&mut session, running, views, Format::Table, false).await
+        let mut cli = CliContext { client, others: vec![], terminal: &mut terminal, interrupt };
+        follow_to_end(&mut cli, running, views, Format::Table, false).await
     })
     .unwrap()
     .unwrap_err();
@@ -228,8 +228,8 @@ fn ctrl_c_during_submission_names_the_command_to_check() {
     let site = TestServer::serving(FakeFleet::gated());
     let (mut terminal, _, stderr) = terminal("");
     let fleet = site.fleet.clone();
-    let cli = Cli::try_parse_from(["longshore", "pull", "a"]).unwrap();
-    let crate::cli::command::Command::Docker(crate::cli::docker_verbs::DockerVerb::Pull(args)) = cli.command
+    let line = Cli::try_parse_from(["longshore", "pull", "a"]).unwrap();
+    let crate::cli::command::Command::Docker(crate::cli::docker_verbs::DockerVerb::Pull(args)) = line.command
     else {
         panic!("not a pull")
     };
@@ -241,13 +241,13 @@ fn ctrl_c_during_submission_names_the_command_to_check() {
         std::task::Poll::Ready(())
     });
     let error = block_on(async {
-        let mut session = CliContext {
+        let mut cli = CliContext {
             others: vec![],
             client: Client::new(Target::Unix(site.socket.clone())),
             terminal: &mut terminal,
             interrupt: Box::pin(submitted),
         };
-        crate::cli::submit::pull(&mut session, args).await
+        crate::cli::submit::pull(&mut cli, args).await
     })
     .unwrap()
     .unwrap_err();

@@ -52,14 +52,14 @@ pub(super) struct TopArgs {
     once: bool,
 }
 
-pub(super) async fn top(session: &mut CliContext<'_>, args: TopArgs) -> Result<(), CliError> {
-    let client = session.client.clone().with_reply_timeout(REPLY_TIMEOUT);
-    let mut state = State::new(client.place(), session.terminal.stdout_colour);
+pub(super) async fn top(cli: &mut CliContext<'_>, args: TopArgs) -> Result<(), CliError> {
+    let client = cli.client.clone().with_reply_timeout(REPLY_TIMEOUT);
+    let mut state = State::new(client.place(), cli.terminal.stdout_colour);
     if args.once {
-        return once(session, &client, state).await;
+        return once(cli, &client, state).await;
     }
-    let is_dumb = session.terminal.variables.get("TERM").is_some_and(|term| term == "dumb");
-    if is_dumb || !(session.terminal.stdin_is_terminal && session.terminal.stdout_is_terminal) {
+    let is_dumb = cli.terminal.variables.get("TERM").is_some_and(|term| term == "dumb");
+    if is_dumb || !(cli.terminal.stdin_is_terminal && cli.terminal.stdout_is_terminal) {
         return Err(CliError::new(Exit::Usage, "there is no terminal for the live view").hint(
             "use `longshore top --once` to print one frame, or `longshore status` and `longshore node ls`",
         ));
@@ -68,11 +68,11 @@ pub(super) async fn top(session: &mut CliContext<'_>, args: TopArgs) -> Result<(
     // commands.
     let status = tokio::select! {
         biased;
-        () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+        () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
         status = client.status() => status?,
     };
     state.take(Answer::Status(Box::new(status)), 0);
-    let mut screen = Screen::open(&mut session.terminal.stdout).map_err(no_terminal)?;
+    let mut screen = Screen::open(&mut cli.terminal.stdout).map_err(no_terminal)?;
     live(&client, &mut state, &mut screen).await
 }
 
@@ -136,7 +136,7 @@ async fn ask(client: &Client, part: Part, after: Duration) -> (Part, Answer) {
 }
 
 /// Prints one frame as text.
-async fn once(session: &mut CliContext<'_>, client: &Client, mut state: State) -> Result<(), CliError> {
+async fn once(cli: &mut CliContext<'_>, client: &Client, mut state: State) -> Result<(), CliError> {
     let answered = async {
         state.take(Answer::Status(Box::new(client.status().await?)), 0);
         let rest = Part::all().filter(|part| *part != Part::STATUS);
@@ -148,17 +148,17 @@ async fn once(session: &mut CliContext<'_>, client: &Client, mut state: State) -
     };
     tokio::select! {
         biased;
-        () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+        () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
         answered = answered => answered?,
     }
-    let columns = match session.terminal.stdout_is_terminal {
+    let columns = match cli.terminal.stdout_is_terminal {
         true => crossterm::terminal::size().map_or(COLUMNS, |(columns, _)| columns),
         false => COLUMNS,
     };
     let text = frame_as_text(&state, columns, view::height_of_all(&state), 0);
     // The last line lists keys, which do nothing here.
     let without_keys = text.trim_end().rsplit_once('\n').map_or("", |(above, _)| above);
-    session.print(&format!("{}\n", without_keys.trim_end()))
+    cli.print(&format!("{}\n", without_keys.trim_end()))
 }
 
 /// A frame of this size as text, without trailing spaces.

@@ -100,11 +100,11 @@ fn read(path: &Path) -> Result<Vec<Measurement>, CliError> {
     })
 }
 
-pub(super) async fn compare(session: &mut CliContext<'_>, args: CompareArgs) -> Result<(), CliError> {
+pub(super) async fn compare(cli: &mut CliContext<'_>, args: CompareArgs) -> Result<(), CliError> {
     let new = read(&args.report)?.pop().expect("a file has a result");
-    let earlier = baseline::read(&session.client, &new.kind).await?;
+    let earlier = baseline::read(&cli.client, &new.kind).await?;
     let measures = validation::compare(&new, &earlier);
-    session.show(args.output.format, &measures, |measures, colour| render::measures(measures, colour))?;
+    cli.show(args.output.format, &measures, |measures, colour| render::measures(measures, colour))?;
     match measures.iter().map(|it| it.state).collect::<Vec<_>>() {
         _ if earlier.len() < RESULTS => {
             let message = format!(
@@ -120,10 +120,10 @@ pub(super) async fn compare(session: &mut CliContext<'_>, args: CompareArgs) -> 
     }
 }
 
-async fn all(session: &CliContext<'_>) -> Result<Vec<Measurement>, CliError> {
+async fn all(cli: &CliContext<'_>) -> Result<Vec<Measurement>, CliError> {
     let (mut results, mut query) = (Vec::new(), KeyScanQuery { values: true, ..KeyScanQuery::default() });
     loop {
-        let page = session.client.scan_keys(NAMESPACE, &query).await?;
+        let page = cli.client.scan_keys(NAMESPACE, &query).await?;
         let values = page.entries.iter().filter_map(|entry| entry.value.as_ref()?.bytes());
         results.extend(values.flat_map(|value| baseline::decode(&value)));
         query.after = page.next.and_then(|next| next.bytes());
@@ -154,21 +154,19 @@ fn list(kinds: &BTreeMap<String, Vec<Measurement>>, colour: bool) -> String {
     )
 }
 
-pub(super) async fn baseline(session: &mut CliContext<'_>, args: BaselineArgs) -> Result<(), CliError> {
+pub(super) async fn baseline(cli: &mut CliContext<'_>, args: BaselineArgs) -> Result<(), CliError> {
     if let Some(BaselineCommand::Set { files }) = &args.command {
         let results = files.iter().map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
         for (kind, results) in by_kind(results.concat()) {
-            baseline::write(&session.client, &kind, &results).await?;
+            baseline::write(&cli.client, &kind, &results).await?;
         }
     }
-    let results = all(session).await?;
+    let results = all(cli).await?;
     match args.command {
-        Some(BaselineCommand::Export) => session.print(&output::json(&Document {
-            schema: EXPORT_SCHEMA.to_owned(),
-            baseline: None,
-            results,
-        })),
-        _ => session.show(args.output.format, &by_kind(results), list),
+        Some(BaselineCommand::Export) => {
+            cli.print(&output::json(&Document { schema: EXPORT_SCHEMA.to_owned(), baseline: None, results }))
+        }
+        _ => cli.show(args.output.format, &by_kind(results), list),
     }
 }
 

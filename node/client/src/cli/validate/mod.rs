@@ -130,10 +130,10 @@ pub(super) fn validate(
 ) -> Result<(), CliError> {
     match args.command {
         Some(ValidateCommand::Compare(args)) => {
-            CliContext::with(global, terminal, async |s| baselines::compare(s, args).await)
+            CliContext::with(global, terminal, async |cli| baselines::compare(cli, args).await)
         }
         Some(ValidateCommand::Baseline(args)) => {
-            CliContext::with(global, terminal, async |s| baselines::baseline(s, args).await)
+            CliContext::with(global, terminal, async |cli| baselines::baseline(cli, args).await)
         }
         None if args.dry_run => terminal.print(&render::plan(&args.plan()?, args.output.format)),
         None => {
@@ -142,7 +142,7 @@ pub(super) fn validate(
             args.reports.iter().try_for_each(|path| {
                 NewFile::create(path).map(drop).map_err(|error| unwritable(path, &error))
             })?;
-            CliContext::with(global, terminal, async |s| run(s, plan, &args).await)
+            CliContext::with(global, terminal, async |cli| run(cli, plan, &args).await)
         }
     }
 }
@@ -158,12 +158,12 @@ fn save(report: &Report, path: &Path) -> std::io::Result<()> {
     file.commit(true)
 }
 
-async fn run(session: &mut CliContext<'_>, plan: Plan, args: &ValidateArgs) -> Result<(), CliError> {
-    let caller = session.client.clone().with_reply_timeout(CALLER_TIMEOUT).caller().await;
+async fn run(cli: &mut CliContext<'_>, plan: Plan, args: &ValidateArgs) -> Result<(), CliError> {
+    let caller = cli.client.clone().with_reply_timeout(CALLER_TIMEOUT).caller().await;
     let plan = Plan { by: caller.map_or_else(|_| "a client".to_owned(), |caller| caller.name), ..plan };
     let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
     let (mut progress, mut is_interrupted) = (Progress::new(&plan, args.output.format), false);
-    let CliContext { client, terminal, interrupt, .. } = session;
+    let CliContext { client, terminal, interrupt, .. } = cli;
     let report = {
         let on = |event| drop(sender.send(event));
         let mut validating =
@@ -184,7 +184,7 @@ async fn run(session: &mut CliContext<'_>, plan: Plan, args: &ValidateArgs) -> R
         .reports
         .iter()
         .try_for_each(|path| save(&report, path).map_err(|error| unwritable(path, &error)));
-    session.show(args.output.format, &report, render::verdict)?;
+    cli.show(args.output.format, &report, render::verdict)?;
     saved?;
     match report.verdict {
         _ if is_interrupted => Err(CliError::quiet(Exit::Interrupted)),

@@ -114,7 +114,7 @@ struct Observer {
 }
 
 pub(super) async fn up(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: Project,
     known: Option<ProjectView>,
     args: UpArgs,
@@ -122,15 +122,15 @@ pub(super) async fn up(
 ) -> Result<(), CliError> {
     let options = attachment.options.clone();
     let query = LogsQuery { follow: true, timestamps: options.timestamps, ..LogsQuery::default() };
-    let colour = session.terminal.stdout_colour && !options.no_color;
+    let colour = cli.terminal.stdout_colour && !options.no_color;
     let mut logs = LogReader::new(query, options.no_log_prefix, colour);
     if let Some(view) = &known {
-        let earlier = members(&session.client, view, &attachment.shown).await?;
-        logs.skip_past_output(&session.client, &earlier).await?;
+        let earlier = members(&cli.client, view, &attachment.shown).await?;
+        logs.skip_past_output(&cli.client, &earlier).await?;
     }
 
-    let begun = Box::pin(put_on_record(session, project, args)).await?;
-    report_notes(session, &begun);
+    let begun = Box::pin(put_on_record(cli, project, args)).await?;
+    report_notes(cli, &begun);
     let mut observer = Observer {
         attachment,
         project: begun.project,
@@ -140,22 +140,22 @@ pub(super) async fn up(
         has_reported_the_deploy: false,
     };
     // As under Compose, the end of a CI job or of a systemd unit stops the containers too.
-    session.interrupt = Box::pin(async {
+    cli.interrupt = Box::pin(async {
         if signals::stop_requested().await.is_err() {
             std::future::pending::<()>().await;
         }
     });
 
-    match Box::pin(observer.until_the_end(session)).await {
-        Ok(None) => observer.logs.print_rest(session).await,
+    match Box::pin(observer.until_the_end(cli)).await {
+        Ok(None) => observer.logs.print_rest(cli).await,
         Ok(Some(first_code)) => {
-            Box::pin(observer.stop(session)).await?;
-            exit_with(observer.final_code(session, first_code).await?)
+            Box::pin(observer.stop(cli)).await?;
+            exit_with(observer.final_code(cli, first_code).await?)
         }
         Err(error) if error.exit == Exit::Interrupted => {
-            session.interrupt = signals::interrupt();
-            session.terminal.report("stopping the containers; another Ctrl-C does not wait for that\n");
-            Box::pin(observer.stop(session)).await?;
+            cli.interrupt = signals::interrupt();
+            cli.terminal.report("stopping the containers; another Ctrl-C does not wait for that\n");
+            Box::pin(observer.stop(cli)).await?;
             Err(error)
         }
         Err(error) => Err(error),
@@ -164,32 +164,32 @@ pub(super) async fn up(
 
 impl Observer {
     /// Returns the exit code that aborts the command. `None`: all containers have ended.
-    async fn until_the_end(&mut self, session: &mut CliContext<'_>) -> Result<Option<i64>, CliError> {
+    async fn until_the_end(&mut self, cli: &mut CliContext<'_>) -> Result<Option<i64>, CliError> {
         loop {
-            let view = match find(session, &self.project).await {
+            let view = match find(cli, &self.project).await {
                 Ok(Some(view)) => view,
                 Ok(None) => return Ok(None),
                 // The containers outlive an election, or a restart of the node.
                 Err(error) if error.is_transient() => {
-                    self.logs.print_for(session, POLL).await?;
+                    self.logs.print_for(cli, POLL).await?;
                     continue;
                 }
                 Err(error) => return Err(error.into()),
             };
-            let shown = members(&session.client, &view, &self.attachment.shown).await?;
-            self.logs.open(&session.client, &shown).await?;
-            self.report_progress(session, &view);
-            self.logs.print_for(session, POLL).await?;
+            let shown = members(&cli.client, &view, &self.attachment.shown).await?;
+            self.logs.open(&cli.client, &shown).await?;
+            self.report_progress(cli, &view);
+            self.logs.print_for(cli, POLL).await?;
 
-            if let Some(code) = self.note_exits(session, &view) {
-                self.report_lost_output(session, &view);
+            if let Some(code) = self.note_exits(cli, &view) {
+                self.report_lost_output(cli, &view);
                 return Ok(Some(code));
             }
             if is_rolling(&view) {
                 continue;
             }
             if !std::mem::replace(&mut self.has_reported_the_deploy, true) {
-                self.report_deploy(session, &view)?;
+                self.report_deploy(cli, &view)?;
             }
             let mut watched = view.services.iter().filter(|it| self.attachment.watched.contains(&it.name));
             if watched.all(follow::has_stopped) {
@@ -198,62 +198,62 @@ impl Observer {
         }
     }
 
-    fn report_progress(&mut self, session: &mut CliContext<'_>, view: &ProjectView) {
+    fn report_progress(&mut self, cli: &mut CliContext<'_>, view: &ProjectView) {
         for service in &view.services {
             let Some(waiting) = &service.waiting else { continue };
             // Numbers in brackets change all the time, and would bury the containers' output.
             let words = waiting.split('(').next().unwrap_or_default().to_owned();
             if self.waits.insert(service.name.clone(), words.clone()) != Some(words) {
-                session.terminal.report(&format!("{} {}\n", service.name, printable(waiting)));
+                cli.terminal.report(&format!("{} {}\n", service.name, printable(waiting)));
             }
         }
     }
 
-    fn report_deploy(&self, session: &mut CliContext<'_>, view: &ProjectView) -> Result<(), CliError> {
+    fn report_deploy(&self, cli: &mut CliContext<'_>, view: &ProjectView) -> Result<(), CliError> {
         if has_started_all(view, &self.attachment.all) {
             return Ok(());
         }
-        follow::verdict(view, &mut |text| session.terminal.report(text))?;
-        session.terminal.report(&show::services(view, session.terminal.stderr_colour));
+        follow::verdict(view, &mut |text| cli.terminal.report(text))?;
+        cli.terminal.report(&show::services(view, cli.terminal.stderr_colour));
         Ok(())
     }
 
     /// Returns the code of a new exit that aborts the command.
-    fn note_exits(&mut self, session: &mut CliContext<'_>, view: &ProjectView) -> Option<i64> {
+    fn note_exits(&mut self, cli: &mut CliContext<'_>, view: &ProjectView) -> Option<i64> {
         let mut aborting = None;
         for name in &self.attachment.watched {
             let Some(code) = exit_of_service(view, name).filter(|_| !self.exits.contains_key(name)) else {
                 continue;
             };
             self.exits.insert(name.clone(), code);
-            session.terminal.report(&format!("{name} exited with code {code}\n"));
+            cli.terminal.report(&format!("{name} exited with code {code}\n"));
             aborting = aborting.or(self.attachment.options.aborts_at(code).then_some(code));
         }
         aborting
     }
 
     /// A rollback can remove a container before its output was read.
-    fn report_lost_output(&self, session: &mut CliContext<'_>, view: &ProjectView) {
+    fn report_lost_output(&self, cli: &mut CliContext<'_>, view: &ProjectView) {
         let unread = view.failure.iter().filter(|failure| !self.logs.has_read(&failure.service));
         for line in unread.flat_map(|failure| failure.output.lines()) {
-            session.terminal.report(&format!("{}\n", printable(line)));
+            cli.terminal.report(&format!("{}\n", printable(line)));
         }
     }
 
-    async fn stop(&mut self, session: &mut CliContext<'_>) -> Result<(), CliError> {
+    async fn stop(&mut self, cli: &mut CliContext<'_>) -> Result<(), CliError> {
         let Attachment { all, options, .. } = &self.attachment;
-        stop_services(session, &self.project, all, options.timeout).await?;
-        self.logs.print_rest(session).await
+        stop_services(cli, &self.project, all, options.timeout).await?;
+        self.logs.print_rest(cli).await
     }
 
     /// The service of `--exit-code-from` may have been stopped because another one has exited.
-    async fn final_code(&self, session: &CliContext<'_>, first_code: i64) -> Result<i64, CliError> {
+    async fn final_code(&self, cli: &CliContext<'_>, first_code: i64) -> Result<i64, CliError> {
         let Some(name) = &self.attachment.options.exit_code_from else { return Ok(first_code) };
         if let Some(code) = self.exits.get(name) {
             return Ok(*code);
         }
-        let view = session.client.inspect_project(&self.project).await?;
-        let stopped = members(&session.client, &view, std::slice::from_ref(name)).await?;
+        let view = cli.client.inspect_project(&self.project).await?;
+        let stopped = members(&cli.client, &view, std::slice::from_ref(name)).await?;
         let code = exit_of_service(&view, name).or(stopped.iter().find_map(|it| it.container.exit_code));
         code.ok_or_else(|| CliError::new(Exit::Failed, format!("{name} has not run")))
     }

@@ -77,7 +77,7 @@ pub(super) struct CopyOptions {
 }
 
 pub(super) async fn exec(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: ExecOptions,
 ) -> Result<(), CliError> {
@@ -86,21 +86,20 @@ pub(super) async fn exec(
     if command.is_empty() {
         return Err(CliError::new(Exit::Usage, "the command is missing").hint("add one, such as `sh`"));
     }
-    let selection = files.select_deployed(session, &words).await?;
+    let selection = files.select_deployed(cli, &words).await?;
     let container = running_container(&selection.view, &words[0], index, None)?;
     let name = container.name.clone();
     let on = Some(container.node.clone());
 
-    let AttachOptions { input: interactive, terminal: tty } = process.attachment(session.terminal);
+    let AttachOptions { input: interactive, terminal: tty } = process.attachment(cli.terminal);
     let ProcessOptions { detach, env, user, workdir, .. } = process;
     if !detach {
         let args = ExecArgs { env, user, workdir, on, interactive, tty, index: None, name, command };
-        return streams::exec(session, args).await;
+        return streams::exec(cli, args).await;
     }
-    let exec =
-        ExecRequest { command, env: streams::with_values(session, env), user, working_dir: workdir, on };
+    let exec = ExecRequest { command, env: streams::with_values(cli, env), user, working_dir: workdir, on };
     let request = AttachRequest { exec, terminal: None, files: None };
-    let mut watch = session.client.attach(&name, &request, stream::iter([InputView::Leave])).await?;
+    let mut watch = cli.client.attach(&name, &request, stream::iter([InputView::Leave])).await?;
     // The stream ends once the command has started.
     while let Some(view) = watch.next().await? {
         if let OutputView::Lost { why, .. } = view
@@ -113,7 +112,7 @@ pub(super) async fn exec(
 }
 
 pub(super) async fn copy(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: CopyOptions,
 ) -> Result<(), CliError> {
@@ -126,8 +125,8 @@ pub(super) async fn copy(
                 .hint("write it as SERVICE:PATH, such as web:/etc/hosts"));
         }
     };
-    let selection = files.select_deployed(session, &[service.to_owned()]).await?;
-    let mut found = members(&session.client, &selection.view, &selection.services).await?;
+    let selection = files.select_deployed(cli, &[service.to_owned()]).await?;
+    let mut found = members(&cli.client, &selection.view, &selection.services).await?;
     found.retain(|member| index.is_none_or(|index| index == member.number));
     if found.is_empty() {
         return Err(CliError::new(Exit::Failed, format!("{service} has no such container"))
@@ -142,7 +141,7 @@ pub(super) async fn copy(
         let place = format!("{}:{path}", member.container.name);
         let (source, target) = if is_upload { (&from, &place) } else { (&place, &to) };
         let args = args_of(&["--on", &member.container.node, "--", source, target])?;
-        Box::pin(copy::copy(session, args)).await?;
+        Box::pin(copy::copy(cli, args)).await?;
     }
     Ok(())
 }

@@ -98,13 +98,13 @@ impl Files {
     /// project, which is no error for most verbs.
     pub(super) async fn select(
         &self,
-        session: &CliContext<'_>,
+        cli: &CliContext<'_>,
         named: &[String],
     ) -> Result<Option<Selection>, CliError> {
         let (name, folder) = self.locate()?;
         let is_only_named = self.input.name.is_some() && self.input.files.is_empty();
         let file = if is_only_named { None } else { longshore_compose::load(&self.input).ok() };
-        let view = match last_known(session, &name).await {
+        let view = match last_known(cli, &name).await {
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => None,
             found => Some(found?),
         };
@@ -142,10 +142,10 @@ impl Files {
     /// Like [`Self::select`], for a verb that needs a container.
     pub(super) async fn select_deployed(
         &self,
-        session: &CliContext<'_>,
+        cli: &CliContext<'_>,
         named: &[String],
     ) -> Result<Selection, CliError> {
-        let found = self.select(session, named).await?;
+        let found = self.select(cli, named).await?;
         found.filter(|selection| !selection.with_containers().is_empty()).ok_or_else(|| {
             let what = if named.is_empty() { "the project".to_owned() } else { named.join(", ") };
             CliError::new(Exit::Failed, format!("{what} has no container")).hint("`up -d` creates it")

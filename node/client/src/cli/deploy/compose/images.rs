@@ -81,42 +81,42 @@ pub(super) struct PushOptions {
     quiet: bool,
 }
 
-async fn host_of(session: &CliContext<'_>, project: &Project, is_quiet: bool) -> Result<BuildHost, CliError> {
-    let known = find(session, &project.name).await?;
+async fn host_of(cli: &CliContext<'_>, project: &Project, is_quiet: bool) -> Result<BuildHost, CliError> {
+    let known = find(cli, &project.name).await?;
     Ok(BuildHost::new(&project.name, known.as_ref(), is_quiet))
 }
 
 pub(super) async fn build(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: BuildOptions,
 ) -> Result<(), CliError> {
     let project = load(&files.input_for(&options.services, !options.with_dependencies))?;
-    let mut args = with_values(session, options.build_arg);
+    let mut args = with_values(cli, options.build_arg);
     args.retain(|arg| arg.contains('='));
     let overrides = BuildOverrides { args, no_cache: options.no_cache, pull: options.pull };
 
-    let mut host = host_of(session, &project, options.quiet).await?;
-    let limit = session.client.list_contexts().await?.context_max_bytes;
+    let mut host = host_of(cli, &project, options.quiet).await?;
+    let limit = cli.client.list_contexts().await?.context_max_bytes;
     let mut packer = Packer::new(&project, None, limit, true);
     let mut builds = Builds::new(&project, true);
     for (name, service) in &project.services {
         if service.build.is_some() {
             let mut request = ServiceRequest { name: name.clone(), ..ServiceRequest::default() };
-            Box::pin(builds.add(session, &mut packer, service, &mut request)).await?;
-            Box::pin(host.build(session, &request, &overrides)).await?;
+            Box::pin(builds.add(cli, &mut packer, service, &mut request)).await?;
+            Box::pin(host.build(cli, &request, &overrides)).await?;
         }
     }
-    if options.push { push_images(session, &project, &host, false).await } else { Ok(()) }
+    if options.push { push_images(cli, &project, &host, false).await } else { Ok(()) }
 }
 
 pub(super) async fn pull(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: PullOptions,
 ) -> Result<(), CliError> {
     let project = load(&files.input_for(&options.services, !options.include_deps))?;
-    let host = host_of(session, &project, options.quiet).await?;
+    let host = host_of(cli, &project, options.quiet).await?;
     let is_pulled = |service: &&Service| {
         let never_pulls =
             service.always_builds || service.options.get("pull").is_some_and(|it| *it == ["never"]);
@@ -130,20 +130,20 @@ pub(super) async fn pull(
     let mut failures = Failures::default();
     for image in images {
         let may_fail = options.ignore_pull_failures || built.contains(&image);
-        let ended = Box::pin(host.submit(session, Action::Pull { images: vec![image] })).await;
-        failures.note(session, ended, may_fail)?;
+        let ended = Box::pin(host.submit(cli, Action::Pull { images: vec![image] })).await;
+        failures.note(cli, ended, may_fail)?;
     }
     failures.verdict("pulled")
 }
 
 pub(super) async fn push(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: PushOptions,
 ) -> Result<(), CliError> {
     let project = load(&files.input_for(&options.services, !options.include_deps))?;
-    let host = host_of(session, &project, options.quiet).await?;
-    push_images(session, &project, &host, options.ignore_push_failures).await
+    let host = host_of(cli, &project, options.quiet).await?;
+    push_images(cli, &project, &host, options.ignore_push_failures).await
 }
 
 /// The names that the file gives to the images which it builds.
@@ -158,15 +158,15 @@ fn built_images(project: &Project) -> BTreeSet<String> {
 }
 
 async fn push_images(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &Project,
     host: &BuildHost,
     may_fail: bool,
 ) -> Result<(), CliError> {
     let mut failures = Failures::default();
     for image in built_images(project) {
-        let ended = Box::pin(host.submit(session, Action::Push { images: vec![image] })).await;
-        failures.note(session, ended, may_fail)?;
+        let ended = Box::pin(host.submit(cli, Action::Push { images: vec![image] })).await;
+        failures.note(cli, ended, may_fail)?;
     }
     failures.verdict("pushed")
 }
@@ -178,15 +178,15 @@ struct Failures(usize);
 impl Failures {
     fn note(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         ended: Result<(), CliError>,
         may_fail: bool,
     ) -> Result<(), CliError> {
         match ended {
             Err(error) if error.exit != Exit::Failed => return Err(error),
-            Err(error) if may_fail => session.terminal.report(&format!("warning: {error}\n")),
+            Err(error) if may_fail => cli.terminal.report(&format!("warning: {error}\n")),
             Err(error) => {
-                session.terminal.report(&render_error(&error, session.terminal.stderr_colour));
+                cli.terminal.report(&render_error(&error, cli.terminal.stderr_colour));
                 self.0 += 1;
             }
             Ok(()) => {}

@@ -109,39 +109,37 @@ pub(super) fn exit_with(code: i64) -> Result<(), CliError> {
 }
 
 /// The fleet refuses to stop, start or restart services during a deploy.
-async fn until_settled(session: &mut CliContext<'_>, project: &str) -> Result<ProjectView, CliError> {
-    let mut view = session.client.inspect_project(project).await?;
+async fn until_settled(cli: &mut CliContext<'_>, project: &str) -> Result<ProjectView, CliError> {
+    let mut view = cli.client.inspect_project(project).await?;
     if is_rolling(&view) {
-        session.terminal.report(&format!("waiting for the end of deploy {}\n", view.revision));
+        cli.terminal.report(&format!("waiting for the end of deploy {}\n", view.revision));
     }
     while is_rolling(&view) && !view.blocked {
-        let Some(next) = follow::look_again(session, project, "deploy").await? else { break };
+        let Some(next) = follow::look_again(cli, project, "deploy").await? else { break };
         view = next;
     }
     Ok(view)
 }
 
 pub(super) async fn stop_services(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &str,
     services: &[String],
     timeout_s: Option<u32>,
 ) -> Result<(), CliError> {
-    let view = until_settled(session, project).await?;
+    let view = until_settled(cli, project).await?;
     let deployed = view.services.into_iter().chain(view.jobs).map(|service| service.name);
     let services = Vec::from_iter(deployed.filter(|name| services.contains(name)));
     if services.is_empty() {
         return Ok(());
     }
     if timeout_s.is_some_and(|seconds| seconds > USUAL_GRACE_S) {
-        session
-            .terminal
+        cli.terminal
             .report("note: --timeout cannot exceed a service's `stop_grace_period`, by default 10s\n");
     }
 
-    let client = session.client.clone();
-    let stop =
-        Box::pin(Change::Stop.run(session, (project.to_owned(), services.clone()), Format::Table, false));
+    let client = cli.client.clone();
+    let stop = Box::pin(Change::Stop.run(cli, (project.to_owned(), services.clone()), Format::Table, false));
     let Some(seconds) = timeout_s else { return stop.await };
     let kill = Box::pin(kill_laggards(&client, project, &services, Duration::from_secs(seconds.into())));
     tokio::select! {
@@ -188,59 +186,59 @@ async fn send_signal(
 }
 
 pub(super) async fn stop(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: StopOptions,
 ) -> Result<(), CliError> {
-    let Some(selection) = files.select(session, &options.services).await? else { return Ok(()) };
-    stop_services(session, &selection.view.name, &selection.services, options.timeout).await
+    let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
+    stop_services(cli, &selection.view.name, &selection.services, options.timeout).await
 }
 
 pub(super) async fn start(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: StartOptions,
 ) -> Result<(), CliError> {
-    let Selection { view, services, .. } = files.select_deployed(session, &options.services).await?;
-    until_settled(session, &view.name).await?;
-    Change::Start.run(session, (view.name, services), Format::Table, false).await
+    let Selection { view, services, .. } = files.select_deployed(cli, &options.services).await?;
+    until_settled(cli, &view.name).await?;
+    Change::Start.run(cli, (view.name, services), Format::Table, false).await
 }
 
 pub(super) async fn restart(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: StopOptions,
 ) -> Result<(), CliError> {
-    let Some(selection) = files.select(session, &options.services).await? else { return Ok(()) };
+    let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
     let services = selection.with_containers();
     let project = selection.view.name;
     if services.is_empty() {
         return Ok(());
     }
-    until_settled(session, &project).await?;
+    until_settled(cli, &project).await?;
     if options.timeout.is_some_and(|seconds| seconds < USUAL_GRACE_S) {
-        stop_services(session, &project, &services, options.timeout).await?;
+        stop_services(cli, &project, &services, options.timeout).await?;
     }
-    Change::Restart.run(session, (project, services), Format::Table, false).await
+    Change::Restart.run(cli, (project, services), Format::Table, false).await
 }
 
 pub(super) async fn kill(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: KillOptions,
 ) -> Result<(), CliError> {
-    let Some(selection) = files.select(session, &options.services).await? else { return Ok(()) };
+    let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
     let signal = options.signal.to_uppercase();
     let is_final = [KILL, "KILL", "9"].contains(&signal.as_str());
     if is_final {
         // Whatever this says, the containers must be killed; the stop below reports its failures.
-        let _ = freeze_and_stop(&session.client, &selection).await;
+        let _ = freeze_and_stop(&cli.client, &selection).await;
     }
-    let signalled = send_signal(&session.client, &selection.view, &selection.services, &signal).await?;
+    let signalled = send_signal(&cli.client, &selection.view, &selection.services, &signal).await?;
     if signalled.is_empty() {
-        session.terminal.report("no container runs\n");
+        cli.terminal.report("no container runs\n");
     } else if is_final {
-        stop_services(session, &selection.view.name, &signalled, Some(0)).await?;
+        stop_services(cli, &selection.view.name, &signalled, Some(0)).await?;
     }
     Ok(())
 }
@@ -257,11 +255,11 @@ async fn freeze_and_stop(client: &Client, selection: &Selection) -> Result<(), C
 }
 
 pub(super) async fn down(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: DownOptions,
 ) -> Result<(), CliError> {
-    let Some(mut selection) = files.select(session, &options.services).await? else { return Ok(()) };
+    let Some(mut selection) = files.select(cli, &options.services).await? else { return Ok(()) };
     let name = selection.view.name.clone();
     add_dependants(&mut selection);
     let file = selection.file.as_ref();
@@ -283,11 +281,11 @@ pub(super) async fn down(
     }
 
     if options.timeout.is_some() {
-        stop_services(session, &name, &selection.services, options.timeout).await?;
+        stop_services(cli, &name, &selection.services, options.timeout).await?;
     }
     if !removes_all {
-        remove_services(session, files, &selection.with_containers(), removes_orphans).await?;
-        session.terminal.report(&format!(
+        remove_services(cli, files, &selection.with_containers(), removes_orphans).await?;
+        cli.terminal.report(&format!(
             "note: {name} keeps {}; `longshore down {name}` removes all\n",
             staying.join(", ")
         ));
@@ -298,7 +296,7 @@ pub(super) async fn down(
     words.extend((options.volumes && !files.is_short).then_some("--keep-folders"));
     // Compose does not ask.
     words.extend((!files.is_short).then_some("--yes"));
-    remove::down(session, args_of(&words)?).await
+    remove::down(cli, args_of(&words)?).await
 }
 
 fn add_dependants(selection: &mut Selection) {
@@ -312,7 +310,7 @@ fn add_dependants(selection: &mut Selection) {
 
 /// The services stay in the project without containers, since others may depend on them.
 async fn remove_services(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     services: &[String],
     prune: bool,
@@ -325,33 +323,33 @@ async fn remove_services(
     for (_, service) in project.services.iter_mut().filter(|(name, _)| services.contains(name)) {
         remove_containers(service);
     }
-    deploy_quietly(session, project, UpArgs { prune, ..args_of(&[])? }).await
+    deploy_quietly(cli, project, UpArgs { prune, ..args_of(&[])? }).await
 }
 
 pub(super) async fn remove(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: RemoveOptions,
 ) -> Result<(), CliError> {
-    let Some(selection) = files.select(session, &options.services).await? else { return Ok(()) };
+    let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
     let mut services = selection.with_containers();
     for service in selection.view.services.iter().filter(|service| !follow::has_stopped(service)) {
         services.retain(|name| options.stop || *name != service.name);
     }
     if services.is_empty() {
-        session.terminal.report("no container is stopped; --stop also removes running ones\n");
+        cli.terminal.report("no container is stopped; --stop also removes running ones\n");
         return Ok(());
     }
-    session.terminal.confirm(&format!("Remove the containers of {}?", services.join(", ")), options.force)?;
-    remove_services(session, files, &services, false).await
+    cli.terminal.confirm(&format!("Remove the containers of {}?", services.join(", ")), options.force)?;
+    remove_services(cli, files, &services, false).await
 }
 
 pub(super) async fn wait(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: WaitOptions,
 ) -> Result<(), CliError> {
-    let Selection { mut view, services, .. } = files.select_deployed(session, &options.services).await?;
+    let Selection { mut view, services, .. } = files.select_deployed(cli, &options.services).await?;
     let mut code = 0;
     for name in &services {
         code = loop {
@@ -365,12 +363,12 @@ pub(super) async fn wait(
                 return Err(CliError::new(Exit::Failed, format!("{name} has no container")));
             }
             let gone = || CliError::new(Exit::Failed, "the project was removed");
-            view = follow::look_again(session, &view.name, "service").await?.ok_or_else(gone)?;
+            view = follow::look_again(cli, &view.name, "service").await?.ok_or_else(gone)?;
         };
-        session.print(&format!("{name} exited with code {code}\n"))?;
+        cli.print(&format!("{name} exited with code {code}\n"))?;
     }
     if options.down_project {
-        remove::down(session, args_of(&[&view.name])?).await?;
+        remove::down(cli, args_of(&[&view.name])?).await?;
     }
     exit_with(code)
 }

@@ -185,19 +185,15 @@ fn only(field: &str, rows: &[Value]) -> String {
     lines.concat()
 }
 
-pub(super) async fn ps(
-    session: &mut CliContext<'_>,
-    files: &Files,
-    options: PsOptions,
-) -> Result<(), CliError> {
+pub(super) async fn ps(cli: &mut CliContext<'_>, files: &Files, options: PsOptions) -> Result<(), CliError> {
     let states = Vec::from_iter(options.status.iter().chain(&options.filter).map(String::as_str));
     let mut rows = Vec::new();
-    if let Some(mut selection) = files.select(session, &options.named).await? {
+    if let Some(mut selection) = files.select(cli, &options.named).await? {
         // Also those of other profiles, and orphans.
         if options.named.is_empty() {
             selection.services = selection.view.services.iter().map(|service| service.name.clone()).collect();
         }
-        for member in members(&session.client, &selection.view, &selection.services).await? {
+        for member in members(&cli.client, &selection.view, &selection.services).await? {
             let is_listed = if states.is_empty() {
                 options.all || member.is_up()
             } else {
@@ -208,33 +204,33 @@ pub(super) async fn ps(
     }
 
     if options.quiet || options.services {
-        return session.print(&only(if options.quiet { "ID" } else { "Service" }, &rows));
+        return cli.print(&only(if options.quiet { "ID" } else { "Service" }, &rows));
     }
     let columns = ["Name", "Service", "Status", "Ports", "Node", "Created", "Image"];
-    session.print(&rows::render(&options.format, &columns, &rows, session.terminal.stdout_colour)?)
+    cli.print(&rows::render(&options.format, &columns, &rows, cli.terminal.stdout_colour)?)
 }
 
 fn print_list(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     format: &str,
     columns: &[&str],
     rows: &[Value],
 ) -> Result<(), CliError> {
     if format == "json" {
-        return session.print(&output::json(&rows));
+        return cli.print(&output::json(&rows));
     }
-    session.print(&rows::render(format, columns, rows, session.terminal.stdout_colour)?)
+    cli.print(&rows::render(format, columns, rows, cli.terminal.stdout_colour)?)
 }
 
 pub(super) async fn images(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: ImagesOptions,
 ) -> Result<(), CliError> {
     let mut rows = Vec::new();
-    if let Some(selection) = files.select(session, &options.services).await? {
-        let listed = session.client.list_images(None).await?.images;
-        for member in members(&session.client, &selection.view, &selection.services).await? {
+    if let Some(selection) = files.select(cli, &options.services).await? {
+        let listed = cli.client.list_images(None).await?.images;
+        for member in members(&cli.client, &selection.view, &selection.services).await? {
             let ContainerView { node, name, image: used, .. } = &member.container;
             let is_used = |image: &&ImageView| {
                 let has_digest = image.digest.as_ref().is_some_and(|digest| used.ends_with(digest.as_str()));
@@ -251,25 +247,25 @@ pub(super) async fn images(
         }
     }
     if options.quiet {
-        return session.print(&only("ID", &rows));
+        return cli.print(&only("ID", &rows));
     }
-    print_list(session, &options.format, &["Container", "Image", "Size"], &rows)
+    print_list(cli, &options.format, &["Container", "Image", "Size"], &rows)
 }
 
 pub(super) async fn port(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: PortOptions,
 ) -> Result<(), CliError> {
     let PortOptions { service, port, protocol, index } = options;
-    let selection = files.select_deployed(session, std::slice::from_ref(&service)).await?;
-    let found = members(&session.client, &selection.view, &selection.services).await?;
+    let selection = files.select_deployed(cli, std::slice::from_ref(&service)).await?;
+    let found = members(&cli.client, &selection.view, &selection.services).await?;
     let member =
         found.iter().find(|member| member.is_up() && index.is_none_or(|index| index == member.number));
     let protocol = if protocol == Protocol::Udp { "/udp" } else { "/tcp" };
     let all = member.map(|member| ports(&selection.view, member)).unwrap_or_default();
     match all.iter().find_map(|text| published(text, port, protocol)) {
-        Some(address) => session.print(&format!("{address}\n")),
+        Some(address) => cli.print(&format!("{address}\n")),
         None => Err(CliError::new(
             Exit::Failed,
             format!("no running container of {service} publishes {port}{protocol}"),
@@ -278,24 +274,24 @@ pub(super) async fn port(
 }
 
 pub(super) async fn stats(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: StatsOptions,
 ) -> Result<(), CliError> {
-    let Some(selection) = files.select(session, &options.services).await? else { return Ok(()) };
-    let mut running = members(&session.client, &selection.view, &selection.services).await?;
+    let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
+    let mut running = members(&cli.client, &selection.view, &selection.services).await?;
     running.retain(Member::is_up);
     if running.is_empty() {
         return Ok(());
     }
     let mut words = Vec::from_iter(running.iter().map(|member| member.container.id.as_str()));
     words.extend(options.no_stream.then_some("--no-stream"));
-    crate::cli::stats::stats(session, args_of(&words)?).await
+    crate::cli::stats::stats(cli, args_of(&words)?).await
 }
 
-pub(super) async fn projects(session: &mut CliContext<'_>, options: ProjectsOptions) -> Result<(), CliError> {
+pub(super) async fn projects(cli: &mut CliContext<'_>, options: ProjectsOptions) -> Result<(), CliError> {
     let mut rows = Vec::new();
-    for view in session.client.list_projects().await? {
+    for view in cli.client.list_projects().await? {
         let all = Vec::from_iter(view.services.iter().flat_map(|service| &service.containers));
         let running = all.iter().filter(|container| !has_ended(&container.state)).count();
         let status =
@@ -305,9 +301,9 @@ pub(super) async fn projects(session: &mut CliContext<'_>, options: ProjectsOpti
         }
     }
     if options.quiet {
-        return session.print(&only("Name", &rows));
+        return cli.print(&only("Name", &rows));
     }
-    print_list(session, &options.format, &["Name", "Status", "Origin"], &rows)
+    print_list(cli, &options.format, &["Name", "Status", "Origin"], &rows)
 }
 
 #[cfg(test)]

@@ -60,11 +60,11 @@ fn parse_tail(text: &str) -> Result<Tail, &'static str> {
 }
 
 pub(super) async fn logs(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: LogsOptions,
 ) -> Result<(), CliError> {
-    let Some(selection) = files.select(session, &options.services).await? else { return Ok(()) };
+    let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
     let query = LogsQuery {
         follow: options.follow,
         tail: options.tail.0,
@@ -72,23 +72,23 @@ pub(super) async fn logs(
         timestamps: options.timestamps,
         ..LogsQuery::default()
     };
-    let colour = session.terminal.stdout_colour && !options.no_color;
+    let colour = cli.terminal.stdout_colour && !options.no_color;
     let mut reader = LogReader::new(query, options.no_log_prefix, colour);
     reader.index = options.index;
     reader.merges_streams = !files.is_short;
-    reader.print_all(session, selection.view, &selection.services).await
+    reader.print_all(cli, selection.view, &selection.services).await
 }
 
 /// For `longshore logs SERVICE SERVICE`.
 pub(in crate::cli::deploy) async fn show_logs(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     view: ProjectView,
     services: &[String],
     query: LogsQuery,
     no_prefix: bool,
 ) -> Result<(), CliError> {
-    let mut reader = LogReader::new(query, no_prefix, session.terminal.stdout_colour);
-    reader.print_all(session, view, services).await
+    let mut reader = LogReader::new(query, no_prefix, cli.terminal.stdout_colour);
+    reader.print_all(cli, view, services).await
 }
 
 enum Event {
@@ -145,27 +145,27 @@ impl LogReader {
 
     async fn print_all(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         mut view: ProjectView,
         services: &[String],
     ) -> Result<(), CliError> {
         loop {
-            let found = members(&session.client, &view, services).await?;
-            self.open(&session.client, &found).await?;
+            let found = members(&cli.client, &view, services).await?;
+            self.open(&cli.client, &found).await?;
             let have_ended =
                 view.services.iter().filter(|it| services.contains(&it.name)).all(follow::has_stopped);
             if !self.query.follow || have_ended && !is_rolling(&view) {
                 break;
             }
-            self.print_for(session, POLL).await?;
-            match last_known(session, &view.name).await {
+            self.print_for(cli, POLL).await?;
+            match last_known(cli, &view.name).await {
                 Ok(next) => view = next,
                 Err(error) if error.is_transient() => {}
                 Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => break,
                 Err(error) => return Err(error.into()),
             }
         }
-        self.print_rest(session).await?;
+        self.print_rest(cli).await?;
 
         let mut meant = view.services.iter().filter(|service| services.contains(&service.name));
         let silent = meant.find_map(|service| service.containers.iter().find(|it| it.state == "unknown"));
@@ -224,39 +224,39 @@ impl LogReader {
 
     pub(super) async fn print_for(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         time: Duration,
     ) -> Result<(), CliError> {
         let mut pause = std::pin::pin!(Runtime::sleep(time));
         loop {
             let event = tokio::select! {
                 biased;
-                () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+                () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
                 () = &mut pause => return Ok(()),
                 Some(event) = self.events.next() => event,
             };
-            self.take(session, event)?;
+            self.take(cli, event)?;
         }
     }
 
     /// Prints until all logs have ended.
-    pub(super) async fn print_rest(&mut self, session: &mut CliContext<'_>) -> Result<(), CliError> {
+    pub(super) async fn print_rest(&mut self, cli: &mut CliContext<'_>) -> Result<(), CliError> {
         loop {
             let event = tokio::select! {
                 biased;
-                () = &mut session.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
+                () = &mut cli.interrupt => return Err(CliError::quiet(Exit::Interrupted)),
                 event = self.events.next() => event,
             };
-            let Some(event) = event else { return self.printer.finish(session) };
-            self.take(session, event)?;
+            let Some(event) = event else { return self.printer.finish(cli) };
+            self.take(cli, event)?;
         }
     }
 
-    fn take(&mut self, session: &mut CliContext<'_>, event: Event) -> Result<(), CliError> {
+    fn take(&mut self, cli: &mut CliContext<'_>, event: Event) -> Result<(), CliError> {
         match event {
             Event::Output(OutputView::Piece { node, container, stream, data }) => {
                 let stream = if self.merges_streams { OutputStream::Stdout } else { stream };
-                self.printer.print(session, &node, &container, stream, &data)?;
+                self.printer.print(cli, &node, &container, stream, &data)?;
             }
             Event::Output(OutputView::Lost { node, container, why }) => {
                 self.lost = Some(format!("{container} on {node}: {why}"));
@@ -266,9 +266,7 @@ impl LogReader {
                 self.sources.entry(id).and_modify(|source| source.ended = Some(Instant::now()));
             }
             Event::Failed(error) => {
-                session
-                    .terminal
-                    .report(&format!("warning: the output of a container has broken off: {error}\n"));
+                cli.terminal.report(&format!("warning: the output of a container has broken off: {error}\n"));
                 self.lost = Some(error.to_string());
             }
         }

@@ -155,7 +155,7 @@ pub(in crate::cli) fn compose(
         Verb::Config(options) => config::config(&files, &options, terminal),
         Verb::Version { short: true } => terminal.print(&format!("{VERSION}\n")),
         Verb::Version { short: false } => terminal.print(&format!("longshore {VERSION}\n")),
-        verb => CliContext::with(global, terminal, async |session| in_fleet(session, &files, verb).await),
+        verb => CliContext::with(global, terminal, async |cli| in_fleet(cli, &files, verb).await),
     });
     ended.map_err(|error| match error.exit {
         Exit::Command(_) | Exit::Interrupted => error,
@@ -166,35 +166,35 @@ pub(in crate::cli) fn compose(
 }
 
 /// Runs `longshore compose WORDS` for a short form that has named services.
-pub(super) async fn short_form(session: &mut CliContext<'_>, words: &[&str]) -> Result<(), CliError> {
+pub(super) async fn short_form(cli: &mut CliContext<'_>, words: &[&str]) -> Result<(), CliError> {
     let mut args = ComposeArgs { is_short: true, ..args_of(words)? };
-    let files = args.files(session.terminal)?;
-    in_fleet(session, &files, args.verb).await
+    let files = args.files(cli.terminal)?;
+    in_fleet(cli, &files, args.verb).await
 }
 
-async fn in_fleet(session: &mut CliContext<'_>, files: &Files, verb: Verb) -> Result<(), CliError> {
+async fn in_fleet(cli: &mut CliContext<'_>, files: &Files, verb: Verb) -> Result<(), CliError> {
     match verb {
-        Verb::Up(options) => Box::pin(up::up(session, files, *options)).await,
-        Verb::Scale(options) => Box::pin(up::scale(session, files, options)).await,
-        Verb::Run(options) => Box::pin(run::run(session, files, *options)).await,
-        Verb::Exec(options) => Box::pin(exec::exec(session, files, options)).await,
-        Verb::Cp(options) => Box::pin(exec::copy(session, files, options)).await,
-        Verb::Logs(options) => Box::pin(logs::logs(session, files, options)).await,
-        Verb::Build(options) => Box::pin(images::build(session, files, options)).await,
-        Verb::Pull(options) => Box::pin(images::pull(session, files, options)).await,
-        Verb::Push(options) => Box::pin(images::push(session, files, options)).await,
-        Verb::Down(options) => Box::pin(lifecycle::down(session, files, options)).await,
-        Verb::Stop(options) => Box::pin(lifecycle::stop(session, files, options)).await,
-        Verb::Start(options) => Box::pin(lifecycle::start(session, files, options)).await,
-        Verb::Restart(options) => Box::pin(lifecycle::restart(session, files, options)).await,
-        Verb::Kill(options) => Box::pin(lifecycle::kill(session, files, options)).await,
-        Verb::Rm(options) => Box::pin(lifecycle::remove(session, files, options)).await,
-        Verb::Wait(options) => Box::pin(lifecycle::wait(session, files, options)).await,
-        Verb::Ps(options) => Box::pin(listings::ps(session, files, options)).await,
-        Verb::Port(options) => Box::pin(listings::port(session, files, options)).await,
-        Verb::Images(options) => Box::pin(listings::images(session, files, options)).await,
-        Verb::Stats(options) => Box::pin(listings::stats(session, files, options)).await,
-        Verb::Ls(options) => Box::pin(listings::projects(session, options)).await,
-        Verb::Config(_) | Verb::Version { .. } => unreachable!("they need no session, and get none"),
+        Verb::Up(options) => Box::pin(up::up(cli, files, *options)).await,
+        Verb::Scale(options) => Box::pin(up::scale(cli, files, options)).await,
+        Verb::Run(options) => Box::pin(run::run(cli, files, *options)).await,
+        Verb::Exec(options) => Box::pin(exec::exec(cli, files, options)).await,
+        Verb::Cp(options) => Box::pin(exec::copy(cli, files, options)).await,
+        Verb::Logs(options) => Box::pin(logs::logs(cli, files, options)).await,
+        Verb::Build(options) => Box::pin(images::build(cli, files, options)).await,
+        Verb::Pull(options) => Box::pin(images::pull(cli, files, options)).await,
+        Verb::Push(options) => Box::pin(images::push(cli, files, options)).await,
+        Verb::Down(options) => Box::pin(lifecycle::down(cli, files, options)).await,
+        Verb::Stop(options) => Box::pin(lifecycle::stop(cli, files, options)).await,
+        Verb::Start(options) => Box::pin(lifecycle::start(cli, files, options)).await,
+        Verb::Restart(options) => Box::pin(lifecycle::restart(cli, files, options)).await,
+        Verb::Kill(options) => Box::pin(lifecycle::kill(cli, files, options)).await,
+        Verb::Rm(options) => Box::pin(lifecycle::remove(cli, files, options)).await,
+        Verb::Wait(options) => Box::pin(lifecycle::wait(cli, files, options)).await,
+        Verb::Ps(options) => Box::pin(listings::ps(cli, files, options)).await,
+        Verb::Port(options) => Box::pin(listings::port(cli, files, options)).await,
+        Verb::Images(options) => Box::pin(listings::images(cli, files, options)).await,
+        Verb::Stats(options) => Box::pin(listings::stats(cli, files, options)).await,
+        Verb::Ls(options) => Box::pin(listings::projects(cli, options)).await,
+        Verb::Config(_) | Verb::Version { .. } => unreachable!("`compose` runs these without a node"),
     }
 }

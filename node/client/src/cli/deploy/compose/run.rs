@@ -97,11 +97,11 @@ impl RunOptions {
         Ok(Project { files: plain.files, ..load(&input)? })
     }
 
-    fn request(&self, session: &CliContext<'_>, service: String) -> Result<OneOffRequest, CliError> {
+    fn request(&self, cli: &CliContext<'_>, service: String) -> Result<OneOffRequest, CliError> {
         let unclosed = || CliError::new(Exit::Usage, "--entrypoint has a quote that is not closed");
         let entrypoint = self.entrypoint.as_deref().map(longshore_compose::split_command);
-        let attached = self.process.attachment(session.terminal);
-        let mut env = streams::with_values(session, self.process.env.clone());
+        let attached = self.process.attachment(cli.terminal);
+        let mut env = streams::with_values(cli, self.process.env.clone());
         env.retain(|variable| variable.contains('='));
         Ok(OneOffRequest {
             service,
@@ -123,43 +123,43 @@ impl RunOptions {
 }
 
 pub(super) async fn run(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: RunOptions,
 ) -> Result<(), CliError> {
     let mut project = options.load(files)?;
     files.set_pull_policy(&mut project, options.pull);
-    let mut request = options.request(session, options.service().clone())?;
-    request.service = Box::pin(prepare(session, project.clone(), &options)).await?;
+    let mut request = options.request(cli, options.service().clone())?;
+    request.service = Box::pin(prepare(cli, project.clone(), &options)).await?;
 
     let service = request.service.clone();
-    let ended = Box::pin(one_off::start(session, &project.name, request)).await;
+    let ended = Box::pin(one_off::start(cli, &project.name, request)).await;
     let was_interrupted = ended.as_ref().is_err_and(|error| error.exit == Exit::Interrupted);
     if service != *options.service()
         && !options.process.detach
         && !was_interrupted
-        && let Err(error) = Box::pin(remove_stand_in(session, project, &service)).await
+        && let Err(error) = Box::pin(remove_stand_in(cli, project, &service)).await
     {
-        session.terminal.report(&format!("note: {service} stays until `up --remove-orphans`: {error}\n"));
+        cli.terminal.report(&format!("note: {service} stays until `up --remove-orphans`: {error}\n"));
     }
     ended
 }
 
 /// Deploys what the run lacks. Returns the service from which its container is made.
 async fn prepare(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut project: Project,
     options: &RunOptions,
 ) -> Result<String, CliError> {
     let mut name = options.service().clone();
-    let known = find(session, &project.name).await?;
+    let known = find(cli, &project.name).await?;
     let deployed = Vec::from_iter(known.into_iter().flat_map(|view| view.services));
     let has_containers = deployed.iter().any(|service| service.name == name && service.wanted > 0);
     if !has_containers {
         project.services.get_mut(&name).into_iter().for_each(remove_containers);
     }
 
-    let changes = Box::pin(put_on_record(session, project.clone(), options.up_args(true)?)).await?.changes;
+    let changes = Box::pin(put_on_record(cli, project.clone(), options.up_args(true)?)).await?.changes;
     let change_of = |name: &String| changes.iter().find(|it| it.service == *name).map(|it| it.change);
     if has_containers
         && let Some(mut stand_in) = leave_alone(&mut project, &name)
@@ -171,7 +171,7 @@ async fn prepare(
         stand_in.point = None;
         name += STAND_IN_SUFFIX;
         project.services.insert(name.clone(), stand_in);
-        return deploy_quietly(session, project, options.up_args(false)?).await.map(|()| name);
+        return deploy_quietly(cli, project, options.up_args(false)?).await.map(|()| name);
     }
 
     let is_down = |name: &String| {
@@ -180,28 +180,28 @@ async fn prepare(
     let is_due = |name: &String| change_of(name) != Some(ServiceChange::Unchanged) || is_down(name);
     let has_orphans = changes.iter().any(|it| it.change == ServiceChange::Removed);
     if has_orphans || options.build || project.services.keys().any(is_due) {
-        deploy_quietly(session, project, options.up_args(false)?).await?;
+        deploy_quietly(cli, project, options.up_args(false)?).await?;
     }
     Ok(name)
 }
 
 /// Leaves it if another run uses it.
 async fn remove_stand_in(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     mut project: Project,
     stand_in: &str,
 ) -> Result<(), CliError> {
     for _ in 0..LOOKS_MAX {
-        let activity = follow::activity_again(session, &project.name, "run").await?;
+        let activity = follow::activity_again(cli, &project.name, "run").await?;
         if activity.runs.iter().any(|run| run.service == stand_in && run.result.is_none()) {
             continue;
         }
-        let view = session.client.inspect_project(&project.name).await?;
+        let view = cli.client.inspect_project(&project.name).await?;
         project.services.clear();
         project.notes.clear();
         project.others = view.services.into_iter().chain(view.jobs).map(|service| service.name).collect();
         project.others.remove(stand_in);
-        return deploy_quietly(session, project, UpArgs { prune: true, yes: true, ..args_of(&[])? }).await;
+        return deploy_quietly(cli, project, UpArgs { prune: true, yes: true, ..args_of(&[])? }).await;
     }
     Ok(())
 }

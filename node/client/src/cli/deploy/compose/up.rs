@@ -92,11 +92,7 @@ pub(super) struct ScaleOptions {
     no_deps: bool,
 }
 
-pub(super) async fn up(
-    session: &mut CliContext<'_>,
-    files: &Files,
-    options: UpOptions,
-) -> Result<(), CliError> {
+pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptions) -> Result<(), CliError> {
     let replicas = options.scale.iter().cloned().collect();
     let mut project = load(&Input { replicas, ..files.input_for(&options.services, options.no_deps) })?;
     files.set_pull_policy(&mut project, options.pull);
@@ -107,9 +103,9 @@ pub(super) async fn up(
     let is_attached = !is_detached && (!files.is_short || options.attach.is_asked_for());
     let attachment = options.attach.plan(&project, &options.services)?;
 
-    let known = find(session, &project.name).await?;
+    let known = find(cli, &project.name).await?;
     if options.no_recreate {
-        Box::pin(keep_containers(session, &mut project, known.as_ref(), &options, files)).await?;
+        Box::pin(keep_containers(cli, &mut project, known.as_ref(), &options, files)).await?;
     }
     let recreated = recreated(&project, known.as_ref(), &options, files);
     let args = UpArgs {
@@ -125,12 +121,12 @@ pub(super) async fn up(
         ..args_of(&[])?
     };
     if is_attached {
-        return Box::pin(attached::up(session, project, known, args, attachment)).await;
+        return Box::pin(attached::up(cli, project, known, args, attachment)).await;
     }
 
     let name = project.name.clone();
     let services = Vec::from_iter(project.services.keys().cloned());
-    let deploy = Box::pin(roll_out(session, project, args));
+    let deploy = Box::pin(roll_out(cli, project, args));
     let ended = match options.wait_timeout.filter(|seconds| *seconds > 0) {
         Some(seconds) => within(Duration::from_secs(seconds.into()), deploy).await.ok_or_else(|| {
             CliError::new(Exit::Failed, format!("{name} is not ready after {seconds} s"))
@@ -143,9 +139,9 @@ pub(super) async fn up(
         return Err(error);
     }
     let before = known.map_or(0, |view| view.revision);
-    match find(session, &name).await {
+    match find(cli, &name).await {
         Ok(Some(view)) if view.revision > before && has_started_all(&view, &services) => {
-            session.terminal.report(&format!("warning: {}; with --wait, that is an error\n", error.message));
+            cli.terminal.report(&format!("warning: {}; with --wait, that is an error\n", error.message));
             Ok(())
         }
         _ => Err(error),
@@ -153,14 +149,14 @@ pub(super) async fn up(
 }
 
 pub(super) async fn scale(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     files: &Files,
     options: ScaleOptions,
 ) -> Result<(), CliError> {
     let services = options.scale.iter().map(|(service, _)| service.clone()).collect();
     let ScaleOptions { scale, no_deps } = options;
     let options = UpOptions { services, scale, no_deps, detach: true, ..args_of(&[])? };
-    Box::pin(up(session, files, options)).await
+    Box::pin(up(cli, files, options)).await
 }
 
 /// `--no-build`.
@@ -177,7 +173,7 @@ fn use_images_as_they_are(project: &mut Project) {
 
 /// `--no-recreate`: starts the services that have containers, and takes them out of the deploy.
 async fn keep_containers(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: &mut Project,
     known: Option<&ProjectView>,
     options: &UpOptions,
@@ -193,7 +189,7 @@ async fn keep_containers(
     if stopped.is_empty() || files.is_dry_run {
         return Ok(());
     }
-    Change::Start.run(session, (project.name.clone(), stopped), Format::Table, false).await
+    Change::Start.run(cli, (project.name.clone(), stopped), Format::Table, false).await
 }
 
 /// Takes a service out of a deploy, and returns it.
@@ -237,22 +233,22 @@ pub(super) fn remove_containers(service: &mut Service) {
 
 /// A deploy that is a step of another verb, and so leaves standard output alone.
 pub(super) async fn deploy_quietly(
-    session: &mut CliContext<'_>,
+    cli: &mut CliContext<'_>,
     project: Project,
     args: UpArgs,
 ) -> Result<(), CliError> {
     let services = Vec::from_iter(project.services.keys().cloned());
-    let begun = Box::pin(put_on_record(session, project, args)).await?;
-    report_notes(session, &begun);
-    let ended = follow::until_ended(session, &begun).await?;
+    let begun = Box::pin(put_on_record(cli, project, args)).await?;
+    report_notes(cli, &begun);
+    let ended = follow::until_ended(cli, &begun).await?;
     if has_started_all(&ended, &services) {
         return Ok(());
     }
-    follow::verdict(&ended, &mut |text| session.terminal.report(text))
+    follow::verdict(&ended, &mut |text| cli.terminal.report(text))
 }
 
-pub(super) fn report_notes(session: &mut CliContext<'_>, begun: &DeployView) {
+pub(super) fn report_notes(cli: &mut CliContext<'_>, begun: &DeployView) {
     for note in &begun.notes {
-        session.terminal.report(&format!("note: {}\n", printable(note)));
+        cli.terminal.report(&format!("note: {}\n", printable(note)));
     }
 }

@@ -77,7 +77,7 @@ impl HandBack<'_> {
     /// Prints the progress of a copy, and waits a moment.
     async fn report(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         doing: &str,
         done: u64,
         total: u64,
@@ -90,12 +90,12 @@ impl HandBack<'_> {
             } else {
                 String::new()
             };
-            session.terminal.report(&format!("{}{share}\n", printable(doing)));
+            cli.terminal.report(&format!("{}{share}\n", printable(doing)));
             self.shown = Some((doing.to_owned(), Instant::now()));
         }
         tokio::select! {
             biased;
-            () = &mut session.interrupt => Err(CliError::new(Exit::Interrupted, "interrupted")),
+            () = &mut cli.interrupt => Err(CliError::new(Exit::Interrupted, "interrupted")),
             () = Runtime::sleep(POLL) => Ok(()),
         }
     }
@@ -103,17 +103,17 @@ impl HandBack<'_> {
     /// The folders that have to be copied. Fails if one cannot be.
     async fn check_folders(
         &self,
-        session: &CliContext<'_>,
+        cli: &CliContext<'_>,
         view: &HandBackView,
     ) -> Result<Vec<Folder>, CliError> {
-        let home = session.terminal.variables.get("HOME").map(Path::new);
+        let home = cli.terminal.variables.get("HOME").map(Path::new);
         let all = view.items.iter().filter_map(|item| Folder::of(item, self.folder, home).transpose());
         let all: Vec<Folder> = all.collect::<Result<_, _>>()?;
         if all.is_empty() && view.objections.is_empty() {
             return Ok(all);
         }
         let mut used = Vec::new();
-        for other in session.client.list_projects().await?.into_iter().filter(|it| it.name != self.name) {
+        for other in cli.client.list_projects().await?.into_iter().filter(|it| it.name != self.name) {
             let here = other.stores.iter().filter(|store| store.in_place && store.node == view.node);
             used.extend(
                 here.map(|store| (format!("the project {}", other.name), store.location.clone().into())),
@@ -130,7 +130,7 @@ impl HandBack<'_> {
     /// Returns where the former files are.
     async fn copy_folder(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         folder: Folder,
     ) -> Result<Option<String>, CliError> {
         let doing = format!("copying folder {}", folder.written);
@@ -148,7 +148,7 @@ impl HandBack<'_> {
             tokio::select! {
                 biased;
                 ended = &mut copy => return ended.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?,
-                reported = self.report(session, &doing, done.load(Ordering::Relaxed), total) => reported?,
+                reported = self.report(cli, &doing, done.load(Ordering::Relaxed), total) => reported?,
             }
         }
     }
@@ -156,38 +156,38 @@ impl HandBack<'_> {
     /// For a project that is down.
     async fn carry_out(
         &mut self,
-        session: &mut CliContext<'_>,
+        cli: &mut CliContext<'_>,
         before: &HandBackView,
     ) -> Result<HandBackView, CliError> {
         // Containers may have written their first data when they ended.
         let checked = self.step(HandBackStep::Check).await?;
-        self.check_folders(session, &checked).await?;
+        self.check_folders(cli, &checked).await?;
         if checked.items.iter().any(|item| item.node != before.node) {
-            session.terminal.report("the data is on another host, so a recovery point brings it here\n");
+            cli.terminal.report("the data is on another host, so a recovery point brings it here\n");
             let point = JobSubmission {
                 kind: JobKind::Point,
                 label: Some("hand-back".to_owned()),
                 ..JobSubmission::default()
             };
             let job = self.client.begin_job(self.name, &point).await?.job.unwrap_or_default();
-            until_done(session, self.name, &job, self.name).await?;
+            until_done(cli, self.name, &job, self.name).await?;
         }
 
         let mut view = self.step(HandBackStep::Copy).await?;
         while let Some(doing) = &view.doing {
-            self.report(session, doing, view.done_bytes, view.total_bytes).await?;
+            self.report(cli, doing, view.done_bytes, view.total_bytes).await?;
             view = self.step(HandBackStep::Progress).await?;
         }
         let mut copied = Vec::new();
-        let folders = self.check_folders(session, &view).await?;
+        let folders = self.check_folders(cli, &view).await?;
         for folder in folders.clone() {
             let written = folder.written.clone();
             self.request.folders.insert(written.clone(), folder.path.display().to_string());
             if folder.is_due {
-                copied.push((written, self.copy_folder(session, folder).await?));
+                copied.push((written, self.copy_folder(cli, folder).await?));
             }
         }
-        placeholders::create(&session.terminal.variables, self.name, &view.items)?;
+        placeholders::create(&cli.terminal.variables, self.name, &view.items)?;
 
         let mut view = self.step(HandBackStep::Finish).await?;
         for (written, set_aside) in copied {
@@ -220,13 +220,10 @@ fn listed(view: &HandBackView, is_done: bool) -> String {
     view.items.iter().map(line).chain(left).map(|line| printable(&line) + "\n").collect()
 }
 
-pub(in crate::cli) async fn hand_back(
-    session: &mut CliContext<'_>,
-    args: HandBackArgs,
-) -> Result<(), CliError> {
-    let input = args.source.input(session.terminal)?;
+pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackArgs) -> Result<(), CliError> {
+    let input = args.source.input(cli.terminal)?;
     let (name, folder) = source::locate(&input)?;
-    let known = session.client.inspect_project(&name).await?;
+    let known = cli.client.inspect_project(&name).await?;
     let option = args.source.project.as_ref().map(|name| format!(" -p {name}")).unwrap_or_default();
     if option.is_empty() {
         let hint = format!("if this folder is for that project, run `longshore hand-back -p {name}`");
@@ -236,14 +233,14 @@ pub(in crate::cli) async fn hand_back(
     request.origin = source::origin(&folder);
     request.checkout = Checkout::of(&folder);
     request.force = args.force;
-    let client = session.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
+    let client = cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
     let destinations = Destinations::new(input, &folder, &args.allow);
     let mut command = HandBack { name: &name, folder: &folder, destinations, client, request, shown: None };
 
     let mut view = command.step(HandBackStep::Check).await?;
     let format = args.format.format;
     if view.is_handed_back {
-        return session
+        return cli
             .show(format, &view, |view, _| format!("{name} was handed back on {} already\n", view.node));
     }
     if !view.is_on_clients_host {
@@ -251,33 +248,32 @@ pub(in crate::cli) async fn hand_back(
         return Err(CliError::new(Exit::Failed, message)
             .hint("run the command as root on the host that will run Compose, in a folder outside /tmp"));
     }
-    show_paths(&command.check_folders(session, &view).await?, &mut view);
-    placeholders::check(&session.terminal.variables, &view.items)?;
+    show_paths(&command.check_folders(cli, &view).await?, &mut view);
+    placeholders::check(&cli.terminal.variables, &view.items)?;
     let caches = known.services.iter().filter_map(|service| service.cache.as_ref());
     let caches =
         Vec::from_iter(caches.map(|cache| format!("the keys of the cache {cache} stay in the fleet")));
     view.left_behind.extend(caches.clone());
     if args.dry_run {
-        return session.show(format, &view, |view, _| {
+        return cli.show(format, &view, |view, _| {
             listed(view, false) + &format!("dry run: {name} was not changed\n")
         });
     }
-    if session.terminal.stdin_is_terminal && !args.yes {
-        session.terminal.report(&listed(&view, false));
-        session
-            .terminal
+    if cli.terminal.stdin_is_terminal && !args.yes {
+        cli.terminal.report(&listed(&view, false));
+        cli.terminal
             .confirm(&format!("Stop {name}, and hand it back to Compose on {}?", view.node), false)?;
     }
 
-    remove::remove_after_last_writes(session, &name).await?;
+    remove::remove_after_last_writes(cli, &name).await?;
     // A project without data has no record after its removal.
-    if find(session, &name).await?.is_some() {
+    if find(cli, &name).await?.is_some() {
         let hint = format!("{name} is down, and has all its data; repeat the command, or run `longshore up`");
-        view = Box::pin(command.carry_out(session, &view)).await.map_err(|error| error.or_hint(hint))?;
+        view = Box::pin(command.carry_out(cli, &view)).await.map_err(|error| error.or_hint(hint))?;
         view.left_behind.extend(caches);
     }
     view.is_handed_back = true;
-    session.show(format, &view, |view, _| {
+    cli.show(format, &view, |view, _| {
         listed(view, true)
             + &format!("{name} has left the fleet; start it with `docker compose{option} up -d`\n")
     })
