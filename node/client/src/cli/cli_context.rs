@@ -47,7 +47,7 @@ impl<'a> CliContext<'a> {
             let interrupt = super::signals::interrupt();
             let mut cli = CliContext { client, others, terminal, interrupt };
             if let Some((name, folder)) = &global.implied_project {
-                super::deploy::check_implied(&cli, name, folder).await?;
+                super::project_origin::check_implied(&cli.client, name, folder).await?;
             }
             command(&mut cli).await
         })?;

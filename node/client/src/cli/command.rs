@@ -1,13 +1,14 @@
 //! The root command and its subcommands.
 
-use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::access::AccessCommand;
 use super::api::ApiArgs;
 use super::args::{FormatArgs, GlobalArgs, ListArgs};
 use super::audit::AuditCommand;
 use super::cache::CacheCommand;
-use super::completions::CompletionsArgs;
 use super::debug::DebugCommand;
 use super::deploy::{DeployArgs, DownArgs, LogsArgs, LsArgs, UpArgs};
 use super::docker_verbs::DockerVerb;
@@ -18,7 +19,6 @@ use super::guard::GuardArgs;
 use super::health::HealthArgs;
 use super::launch::LaunchArgs;
 use super::leave::LeaveArgs;
-use super::man::ManArgs;
 use super::metrics::MetricsArgs;
 use super::node::NodeCommand;
 use super::op::OpCommand;
@@ -451,4 +451,28 @@ impl Command {
             other => other,
         }
     }
+}
+
+// `completions` and `man` read the whole tree of commands, so their arguments are declared here.
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Shell {
+    Bash,
+    Zsh,
+    Fish,
+    Powershell,
+    Elvish,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CompletionsArgs {
+    /// Shell that will use the script
+    pub(super) shell: Shell,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ManArgs {
+    /// Folder for the pages of all commands [default: print only the page of longshore itself]
+    #[arg(value_name = "DIR")]
+    pub(super) dir: Option<PathBuf>,
 }

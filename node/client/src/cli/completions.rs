@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::ValueHint;
-use clap::{Arg, Args, ColorChoice, Command, CommandFactory, Subcommand, ValueEnum};
+use clap::{Arg, ColorChoice, Command, CommandFactory, Subcommand};
 use clap_complete::CompleteEnv;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{Bash, Elvish, EnvCompleter, Fish, Powershell, Zsh};
@@ -23,7 +23,7 @@ use longshore_model::image::ImageReference;
 
 use super::args::{ColourChoice, GlobalArgs};
 use super::cli_context;
-use super::command::Cli;
+use super::command::{Cli, CompletionsArgs, Shell};
 use super::docker_verbs::DockerVerb;
 use super::error::{CliError, Exit};
 use super::terminal::Terminal;
@@ -47,15 +47,6 @@ const BASH_WORDS: &str = "COMP_WORDBREAKS=\"${COMP_WORDBREAKS//:/}\"\n";
 /// Maximum number of operations to request, the newest first.
 const OPERATIONS_MAX: u32 = 100;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Shell {
-    Bash,
-    Zsh,
-    Fish,
-    Powershell,
-    Elvish,
-}
-
 impl Shell {
     fn completer(self) -> &'static dyn EnvCompleter {
         match self {
@@ -66,12 +57,6 @@ impl Shell {
             Self::Elvish => &Elvish,
         }
     }
-}
-
-#[derive(Debug, Args)]
-pub(super) struct CompletionsArgs {
-    /// Shell that will use the script
-    shell: Shell,
 }
 
 /// Prints the script with which the shell calls this program for completions.
@@ -387,7 +372,7 @@ async fn newest(client: &Client) -> Result<Vec<OperationView>, ClientError> {
 /// For tests: the script for a shell, as it would be printed.
 #[cfg(test)]
 pub(super) fn script_of(shell: &str, program: &str) -> String {
-    let shell = Shell::from_str(shell, false).expect("a shell of ours");
+    let shell = <Shell as clap::ValueEnum>::from_str(shell, false).expect("a shell of ours");
     let script =
         script(shell.completer(), program.into(), Some("/here".into())).expect("writing to memory works");
     String::from_utf8(script).expect("scripts are text")

@@ -9,8 +9,8 @@ use super::copy::{self, CopyArgs};
 use super::deploy;
 use super::engines::{self, EngineListArgs, PsArgs};
 use super::error::CliError;
+use super::exec::{self, ExecArgs};
 use super::stats::{self, StatsArgs};
-use super::streams::{self, ExecArgs};
 use super::submit::{self, PullArgs, PushArgs, TagArgs};
 
 #[derive(Debug, Subcommand)]
@@ -155,7 +155,7 @@ pub(super) async fn run(cli: &mut CliContext<'_>, verb: DockerVerb) -> Result<()
         DockerVerb::Start(args) => containers::start(cli, args).await,
         DockerVerb::Restart(args) => restart::restart(cli, args).await,
         DockerVerb::Rm(args) => containers::remove(cli, args).await,
-        DockerVerb::Exec(args) => streams::exec(cli, args).await,
+        DockerVerb::Exec(args) => exec::exec(cli, args).await,
         DockerVerb::Cp(args) => copy::copy(cli, args).await,
         DockerVerb::Ps(args) => engines::ps(cli, args).await,
         DockerVerb::Stats(args) => stats::stats(cli, args).await,

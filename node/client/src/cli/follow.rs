@@ -9,7 +9,7 @@ use super::args::Format;
 use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::images::sources;
-use super::op::with_list_hint;
+use super::op_view::with_list_hint;
 use super::output;
 use super::output::is_json;
 use super::progress::{self, Bars, Lines, Progress};

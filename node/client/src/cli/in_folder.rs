@@ -5,15 +5,17 @@
 
 use std::ffi::OsString;
 
+use clap::CommandFactory;
 use clap::error::ErrorKind;
-use clap::{Arg, Command, CommandFactory};
 
 use super::args::Format;
 use super::command::{self, Cli};
-use super::deploy::{folder_has_service, own_project, refusal, typed_line};
+use super::deploy::{refusal, typed_line};
 use super::docker_verbs::DockerVerb;
 use super::error::{CliError, Exit};
 use super::parser;
+use super::project_argument::takes_a_project;
+use super::project_source::{folder_has_service, own_project};
 use super::scanner::ArgScanner;
 use super::terminal::Terminal;
 
@@ -137,24 +139,6 @@ fn other_line(args: &[OsString]) -> String {
     let whole = typed_line(&words[1..]).filter(|_| parser::parse(words.clone()).is_ok());
     whole
         .unwrap_or_else(|| format!("longshore compose {} --help", args[after_global_options(args)].display()))
-}
-
-/// Whether it is a required argument that a project's name can fill.
-fn takes_a_project(arg: &Arg) -> bool {
-    let names = arg.get_value_names().unwrap_or_default();
-    arg.is_positional() && arg.is_required_set() && names.iter().any(|name| name.ends_with("PROJECT"))
-}
-
-/// Adds to the help of such arguments, in a command and in all below it.
-pub(super) fn describe_default(command: Command) -> Command {
-    let describe = |arg: Arg| match arg.get_help().filter(|_| takes_a_project(&arg)) {
-        Some(help) => {
-            let help = format!("{help}; not needed in the project's folder");
-            arg.help(help)
-        }
-        None => arg,
-    };
-    command.mut_args(describe).mut_subcommands(describe_default)
 }
 
 /// The line with the name of this folder's project. `is_incomplete`: an argument is missing.

@@ -1,23 +1,16 @@
 //! `longshore man [DIR]`: manual pages, generated from the help of the commands.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::{Args, Command, CommandFactory};
+use clap::{Command, CommandFactory};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
-use super::command::Cli;
+use super::command::{Cli, ManArgs};
 use super::error::{CliError, Exit};
 use super::output;
 use super::terminal::Terminal;
-
-#[derive(Debug, Args)]
-pub(super) struct ManArgs {
-    /// Folder for the pages of all commands [default: print only the page of longshore itself]
-    #[arg(value_name = "DIR")]
-    dir: Option<PathBuf>,
-}
 
 pub(super) fn man(args: ManArgs, terminal: &mut Terminal) -> Result<(), CliError> {
     let pages = pages()

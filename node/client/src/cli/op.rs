@@ -1,7 +1,5 @@
 //! `longshore op`: images, containers and operations.
 
-mod view;
-
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -13,6 +11,7 @@ use super::docker_verbs::{self, DockerVerb};
 use super::engines::{self, EngineListArgs};
 use super::error::{CliError, Exit};
 use super::follow;
+use super::op_view::{self, render, render_list, with_list_hint};
 use super::progress;
 use super::scale::ResizeArgs;
 use super::streams::{self, LogsArgs};
@@ -20,7 +19,6 @@ use super::submit::{self, RetryArgs};
 use longshore_api::client::ClientError;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::{ErrorCode, OperationQuery, OperationState};
-pub(super) use view::{progress as progress_of, render, render_list, unit};
 
 /// For people who expect `docker inspect`.
 const INSPECT_HINT: &str = "`longshore ps` shows containers, and `longshore op ls` lists the operations";
@@ -193,7 +191,7 @@ pub(super) async fn op(cli: &mut CliContext<'_>, command: OpCommand) -> Result<(
             }
             // The list is worth showing without them.
             let projects =
-                match args.list.format == Format::Table && operations.iter().any(view::is_of_a_deploy) {
+                match args.list.format == Format::Table && operations.iter().any(op_view::is_of_a_deploy) {
                     true => cli.client.list_projects().await.unwrap_or_default(),
                     false => Vec::new(),
                 };
@@ -250,8 +248,4 @@ async fn wait(cli: &mut CliContext<'_>, ids: Vec<String>) -> Result<(), CliError
         }
     }
     worst.map_or(Ok(()), Err)
-}
-
-pub(super) fn with_list_hint(error: impl Into<CliError>) -> CliError {
-    error.into().or_hint("`longshore op ls` lists the operations")
 }

@@ -7,11 +7,11 @@ use clap::{Args, ColorChoice, Command, CommandFactory, Error, FromArgMatches, Pa
 
 use super::command::Cli;
 use super::scanner::ArgScanner;
-use super::{docker_run, help, in_folder, suggest};
+use super::{docker_run, help, project_argument, suggest};
 
 impl CommandFactory for Cli {
     fn command() -> Command {
-        help::describe(in_folder::describe_default(Self::augment_args(Command::new("longshore"))))
+        help::describe(project_argument::describe_default(Self::augment_args(Command::new("longshore"))))
     }
 
     fn command_for_update() -> Command {

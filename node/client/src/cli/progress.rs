@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::op;
+use super::op_view;
 use super::output;
 use super::terminal::Terminal;
 use longshore_api::overview::words::{fill, is_ended};
@@ -104,7 +104,7 @@ fn stage(unit: &str, sub: &SubOperationView) -> String {
         (SubOperationState::Running, None) if sub.layers_total == 0 && sub.total_bytes == 0 => {
             "running".to_owned()
         }
-        (SubOperationState::Running, None) => op::progress_of(unit, sub),
+        (SubOperationState::Running, None) => op_view::progress(unit, sub),
     };
     let lines: Vec<String> = text.lines().map(output::one_line).collect();
     lines.join("\n    ")
@@ -141,7 +141,7 @@ impl Lines {
                 state: sub.state,
                 attempts: sub.attempts,
                 error: sub.error.clone(),
-                stage: stage(op::unit(view), sub),
+                stage: stage(op_view::unit(view), sub),
             };
             let before = self.reported.get(&sub.index);
             if before == Some(&now) {
@@ -196,11 +196,12 @@ impl Bars {
                 let bar = self.bar(sub.index, &subject(sub), width);
                 bar.set_length(length);
                 bar.set_position(position);
-                bar.set_message(output::one_line(&stage(op::unit(view), sub)));
+                bar.set_message(output::one_line(&stage(op_view::unit(view), sub)));
             }
         }
         let failed = view.sub_operations.iter().filter(|sub| sub.state == SubOperationState::Failed);
-        self.failed = failed.map(|sub| format!("{}: {}", subject(sub), stage(op::unit(view), sub))).collect();
+        self.failed =
+            failed.map(|sub| format!("{}: {}", subject(sub), stage(op_view::unit(view), sub))).collect();
     }
 
     fn bar(&mut self, index: u32, subject: &str, width: usize) -> ProgressBar {
@@ -270,7 +271,7 @@ pub(super) fn failures(view: &OperationView) -> String {
         view.sub_operations.iter().filter(|sub| sub.state == SubOperationState::Failed).collect();
     let shown = failed.iter().take(FAILURES_MAX);
     let mut text: String =
-        shown.map(|sub| format!("\n  {}: {}", subject(sub), stage(op::unit(view), sub))).collect();
+        shown.map(|sub| format!("\n  {}: {}", subject(sub), stage(op_view::unit(view), sub))).collect();
     if failed.len() > FAILURES_MAX {
         text.push_str(&format!("\n  and {} more", failed.len() - FAILURES_MAX));
     }

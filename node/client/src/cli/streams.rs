@@ -1,4 +1,4 @@
-//! `longshore logs | exec`: shows the output of containers, and of commands in them.
+//! Shows the output of containers, and of commands in them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,13 +6,12 @@ use std::time::Duration;
 use clap::Args;
 use data_encoding::BASE64;
 
-use super::attach::{self, AttachOptions};
 use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::escapes::Tamer;
 use super::since::{parse_since, whole_seconds};
 use longshore_api::client::Watch;
-use longshore_api::types::{ExecRequest, LogsQuery, OutputStream, OutputView};
+use longshore_api::types::{LogsQuery, OutputStream, OutputView};
 
 /// Colours of prefixes, used in turn. All are readable on dark and light backgrounds (ANSI 36, 33,
 /// 32, 35, 34, 31).
@@ -63,36 +62,6 @@ impl LogOptions {
     }
 }
 
-#[derive(Debug, Args)]
-pub(super) struct ExecArgs {
-    /// Set an environment variable; without a value, copy it from this environment; may be repeated
-    #[arg(long, short, value_name = "NAME[=VALUE]")]
-    pub(super) env: Vec<String>,
-    /// User, or user:group, that the command runs as
-    #[arg(long, short)]
-    pub(super) user: Option<String>,
-    /// Working directory in the container
-    #[arg(long, short, value_name = "PATH")]
-    pub(super) workdir: Option<String>,
-    /// Only containers on this node
-    #[arg(long, value_name = "NODE")]
-    pub(super) on: Option<String>,
-    /// Pass standard input to the command
-    #[arg(long, short)]
-    pub(super) interactive: bool,
-    /// Allocate a terminal; Ctrl-P Ctrl-Q detaches and leaves the command running
-    #[arg(long, short)]
-    pub(super) tty: bool,
-    /// Which container of the service, from 1 [default: a healthy one]
-    #[arg(long, value_name = "N")]
-    pub(super) index: Option<u32>,
-    /// A running container, a service of this folder's project, or a project and then its service
-    pub(super) name: String,
-    /// Command to run, with its arguments
-    #[arg(required = true, value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
-    pub(super) command: Vec<String>,
-}
-
 pub(super) async fn logs(cli: &mut CliContext<'_>, args: LogsArgs) -> Result<(), CliError> {
     logs_of(cli, args.name, args.options).await
 }
@@ -120,35 +89,6 @@ pub(super) async fn print_logs(
             Err(CliError::new(Exit::Partial, format!("the output is not complete: {why}")))
         }
     }
-}
-
-pub(super) async fn exec(cli: &mut CliContext<'_>, args: ExecArgs) -> Result<(), CliError> {
-    if args.index.is_some() {
-        return Err(
-            CliError::new(Exit::Usage, "--index is for the services of a project").hint("leave out `op`")
-        );
-    }
-    let request = ExecRequest {
-        command: without_dashes(args.command),
-        env: with_values(cli, args.env),
-        user: args.user,
-        working_dir: args.workdir,
-        on: args.on,
-    };
-    let mut printer = Printer::only(None);
-    let attached = AttachOptions { input: args.interactive, terminal: args.tty };
-    let end = if attached.input || attached.terminal {
-        attached.check(cli)?;
-        attach::run_interactive(cli, &args.name, request, attached, &mut printer).await?
-    } else {
-        let watch = cli.client.exec(&args.name, &request).await.map_err(with_list_hint)?;
-        let end = show(cli, watch, &mut printer).await?;
-        if (cli.terminal.has_input)() {
-            cli.terminal.report("note: standard input was not passed to the command; use -i\n");
-        }
-        end
-    };
-    ended(cli, end)
 }
 
 /// The result of this command, given how the process in the container has ended.

@@ -5,13 +5,14 @@ use longshore_api::types::*;
 
 use super::daily::ProjectArgs;
 use super::follow::activity_again;
-use super::show::{or_none, printable};
-use super::source::take_project;
-use super::{conclude, find, history};
+use super::{conclude, history};
 use crate::cli::args::{Format, FormatArgs};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::output;
+use crate::cli::output::{self, printable};
+use crate::cli::project_lookup::find;
+use crate::cli::project_source::take_project;
+use crate::cli::project_view::or_none;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct UpdateArgs {
@@ -78,7 +79,7 @@ pub(super) async fn outdated(cli: &mut CliContext<'_>, args: ProjectArgs) -> Res
 }
 
 async fn revision_of(cli: &CliContext<'_>, project: &str) -> Result<u64, CliError> {
-    Ok(find(cli, project).await?.map_or(0, |view| view.revision))
+    Ok(find(&cli.client, project).await?.map_or(0, |view| view.revision))
 }
 
 /// Waits for the end of the deploy after `before`, if the fleet has begun one.

@@ -13,9 +13,9 @@ use longshore_core::Runtime;
 use longshore_model::projects::remote_name;
 use tokio::process::Command;
 
-use super::show::printable;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::printable;
 
 /// A submodule could otherwise name a repository of this machine.
 const PROTOCOLS: &str = "git:http:https:ssh";

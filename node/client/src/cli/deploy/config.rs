@@ -5,8 +5,8 @@ use longshore_compose::{Input, Project};
 use longshore_core::Runtime;
 use longshore_model::projects::Schedule;
 
-use super::source::SourceArgs;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_source::SourceArgs;
 use crate::cli::terminal::Terminal;
 
 #[derive(Debug, Args)]

@@ -5,11 +5,12 @@ use longshore_api::types::*;
 
 use super::automation::{self, FollowArgs, UpdateArgs};
 use super::data_notes::DataNotes;
-use super::source::{project_or_own, take_project};
-use super::{conclude, follow, history, show};
+use super::{conclude, follow, history};
 use crate::cli::args::{Format, FormatArgs};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_source::{project_or_own, take_project};
+use crate::cli::project_view;
 
 /// Those that are the same at the top level, and after `deploy`.
 #[derive(Debug, clap::Subcommand)]
@@ -171,7 +172,7 @@ impl Change {
         if !detach {
             view = follow::until_none_lags(cli, view, what, lags).await?;
         }
-        cli.show(format, &view, show::readiness)?;
+        cli.show(format, &view, project_view::readiness)?;
         match view.services.iter().find(|it| !detach && lags(it)) {
             None => Ok(()),
             Some(service) => {

@@ -5,11 +5,11 @@
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
-use super::show::printable;
 use crate::cli::args::Format;
 use crate::cli::cli_context::CliContext;
+use crate::cli::data_jobs::error_of_job;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::points::error_of_job;
+use crate::cli::output::printable;
 
 /// The notes about data that the user has seen and accepted.
 pub(super) struct DataNotes {

@@ -7,11 +7,11 @@ use longshore_model::messages::container_state;
 use longshore_model::messages::deploy_failure::FailureCause;
 use longshore_model::messages::host_wait::HostWait;
 
-use super::find;
 use super::progress::Progress;
-use super::show::printable;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::printable;
+use crate::cli::project_lookup::find;
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
@@ -32,7 +32,7 @@ pub(super) async fn look_again(
     name: &str,
     what: &str,
 ) -> Result<Option<ProjectView>, CliError> {
-    ask_again(cli, (name, what), async |cli| find(cli, name).await).await
+    ask_again(cli, (name, what), async |cli| find(&cli.client, name).await).await
 }
 
 /// Its activity after a moment.

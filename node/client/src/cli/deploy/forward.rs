@@ -15,10 +15,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
 use super::short_forms::{means_a_project, running_container};
-use super::show::printable;
-use super::source::take_project;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::printable;
+use crate::cli::project_source::take_project;
 use crate::cli::signals;
 use crate::cli::streams::with_list_hint;
 

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Command;
 
-use super::source::SourceArgs;
+use crate::cli::project_source::folder_has_service;
 use crate::cli::scanner::ArgScanner;
 use crate::cli::terminal::Terminal;
 
@@ -25,11 +25,4 @@ fn subcommand_of_deploy<'a>(args: &'a [OsString], root: &Command) -> Option<&'a 
     // After an option, clap reads the word as a service.
     let word = args.get(scanner.at)?.to_str()?;
     deploy.find_subcommand(word).and(Some(word))
-}
-
-/// Most subcommands need no compose file, so a missing or invalid one is no error here.
-pub(in crate::cli) fn folder_has_service(name: &str, terminal: &mut Terminal) -> bool {
-    let Ok(input) = SourceArgs::default().input(terminal) else { return false };
-    longshore_compose::load(&input)
-        .is_ok_and(|project| project.services.contains_key(name) || project.others.contains(name))
 }

@@ -4,10 +4,10 @@ use comfy_table::Color;
 use longshore_api::types::*;
 
 use super::daily::ProjectArgs;
-use super::show::{or_none, printable};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
-use crate::cli::output::{self, Text};
+use crate::cli::output::{self, Text, printable};
+use crate::cli::project_view::or_none;
 
 pub(super) async fn show(
     cli: &mut CliContext<'_>,

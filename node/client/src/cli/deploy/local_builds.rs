@@ -23,6 +23,7 @@ use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::images::manifests::SavedImage;
 use crate::cli::images::{docker, push};
+use crate::cli::output::printable;
 
 /// The nodes of the fleet, and the names or ids of those that the project uses or is sent to.
 struct Hosts {
@@ -221,7 +222,7 @@ impl LocalBuilds {
         if self.built.insert(build.name.clone(), wanted.clone()) == Some(wanted) {
             return Ok(());
         }
-        let name = super::printable(build.name.as_deref().unwrap_or_default());
+        let name = printable(build.name.as_deref().unwrap_or_default());
         cli.terminal.report(&format!("building {name} for {platform} on this machine\n"));
         let command = build_command(&cli.terminal.variables, build, &platform);
         let context = packer.source_of(&build.build.context).expect("the plan has packed it").clone();

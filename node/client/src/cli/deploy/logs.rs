@@ -3,10 +3,10 @@
 use clap::Args;
 
 use super::compose::show_logs;
-use super::last_known;
-use super::source::{SourceArgs, has_service, of_folder, refuse_a_cache};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_lookup::{has_service, last_known};
+use crate::cli::project_source::{SourceArgs, of_folder, refuse_a_cache};
 use crate::cli::streams::{self, LogOptions};
 use longshore_api::client::ClientError;
 use longshore_api::types::{ErrorCode, LogsQuery, SavedLogsQuery};
@@ -41,7 +41,7 @@ pub(in crate::cli) async fn logs(cli: &mut CliContext<'_>, args: LogsArgs) -> Re
     if let (Some(first), Some(second)) = (&name, &service)
         && let Some((own, _)) = of_folder(cli).await
         && has_service(&own, first)
-        && last_known(cli, first).await.is_err()
+        && last_known(&cli.client, first).await.is_err()
     {
         if !has_service(&own, second) {
             return Err(no_service(&own.name, second));
@@ -64,7 +64,7 @@ pub(in crate::cli) async fn logs(cli: &mut CliContext<'_>, args: LogsArgs) -> Re
         Some(name) if service.is_some() || options.previous => name,
         Some(name) => match cli.client.logs(&name, &options.shown.query()).await {
             Ok(watch) => return streams::print_logs(cli, name, &options.shown, watch).await,
-            Err(error) if is_missing(&error) && last_known(cli, &name).await.is_ok() => name,
+            Err(error) if is_missing(&error) && last_known(&cli.client, &name).await.is_ok() => name,
             Err(error) => return Err(streams::with_list_hint(error)),
         },
     };
@@ -89,7 +89,7 @@ pub(super) async fn of_project(
     if options.previous {
         return saved(cli, &project, service, &options.shown).await;
     }
-    let view = last_known(cli, &project).await?;
+    let view = last_known(&cli.client, &project).await?;
     if view.jobs.iter().any(|job| Some(&job.name) == service.as_ref()) && !options.shown.query().follow {
         return saved(cli, &project, service, &options.shown).await;
     }

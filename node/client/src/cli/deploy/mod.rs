@@ -18,6 +18,7 @@ mod history;
 mod in_place;
 mod local_builds;
 mod logs;
+mod ls;
 mod mounts;
 mod one_off;
 mod placeholders;
@@ -29,8 +30,6 @@ mod request;
 mod secrets;
 mod service_names;
 mod short_forms;
-pub(super) mod show;
-mod source;
 mod web;
 
 use clap::{Args, Subcommand};
@@ -44,20 +43,21 @@ use self::daily::{Change, ChangeArgs};
 use self::data_notes::DataNotes;
 pub(super) use self::forward::{ForwardArgs, forward};
 pub(super) use self::hand_back::{HandBackArgs, hand_back};
-pub(super) use self::hidden_service::{folder_has_service, hint_at_hidden_service};
+pub(super) use self::hidden_service::hint_at_hidden_service;
 use self::local_builds::LocalBuilds;
 pub(super) use self::logs::{LogsArgs, logs};
+pub(super) use self::ls::{LsArgs, ls};
 use self::remove::RemoveOptions;
 pub(super) use self::remove::{DownArgs, down};
-pub(super) use self::service_names::{copy, own_services, remove_containers, resize, stats};
+pub(super) use self::service_names::{copy, remove_containers, resize, stats};
 pub(super) use self::short_forms::{exec, ps, restart, start, stop};
-pub(super) use self::show::{LsArgs, ls, printable, warnings, whereabouts};
-use self::source::SourceArgs;
-pub(super) use self::source::{check_implied, own_project, project_or_own};
 use super::args::{Format, FormatArgs};
 use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
-use longshore_api::client::ClientError;
+use super::output::printable;
+use super::project_lookup::find;
+use super::project_source::SourceArgs;
+use super::{project_origin, project_view};
 use longshore_api::types::*;
 
 /// The value of `--build` for this machine.
@@ -208,7 +208,7 @@ Examples:
 Examples:
   longshore deploy exec -it shop web sh
   longshore deploy exec --index 2 shop web hostname")]
-    Exec(super::streams::ExecArgs),
+    Exec(super::exec::ExecArgs),
     /// Run a job now, or a command in a new container of a service
     ///
     /// Exits with the command's exit code.
@@ -278,25 +278,6 @@ fn load(cli: &mut CliContext<'_>, args: &mut UpArgs) -> Result<Project, CliError
     placeholders::check(&input)?;
     let project = load_with_builder(input, args).map_err(|why| CliError::new(Exit::Usage, why))?;
     config::check_schedules(&project).map(|()| project)
-}
-
-/// The project as the fleet has it.
-async fn find(cli: &CliContext<'_>, name: &str) -> Result<Option<ProjectView>, ClientError> {
-    match cli.client.inspect_project(name).await {
-        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
-        found => found.map(Some),
-    }
-}
-
-/// The project, for commands that only need its containers. Works without a majority.
-async fn last_known(cli: &CliContext<'_>, name: &str) -> Result<ProjectView, ClientError> {
-    match cli.client.last_known_project(name).await {
-        // Nodes before release 0.27.0 lack that endpoint.
-        Err(ClientError::Api { error, .. }) if error.code != ErrorCode::NoQuorum => {
-            cli.client.inspect_project(name).await
-        }
-        answer => answer,
-    }
 }
 
 pub(super) async fn up(cli: &mut CliContext<'_>, mut args: UpArgs) -> Result<(), CliError> {
@@ -385,7 +366,7 @@ async fn prepare(
     local: &mut LocalBuilds,
     data_notes: &mut DataNotes,
 ) -> Result<DeployRequest, CliError> {
-    let known = find(cli, &project.name).await?;
+    let known = find(&cli.client, &project.name).await?;
     if matches!(args.build, Some(Some(_))) {
         local.replace_builds(cli, project, known.as_ref(), args.on.as_ref()).await?;
     }
@@ -401,14 +382,14 @@ async fn prepare(
             args.force_recreate && (args.services.is_empty() || args.services.contains(&service.name));
         request::drop_absent_needs(service, project, known.as_ref());
     }
-    let mut git = args.within.is_none().then(|| source::checkout(&project.folder)).flatten();
+    let mut git = args.within.is_none().then(|| project_origin::checkout(&project.folder)).flatten();
     // Nodes before release 0.18.0 know neither this endpoint nor that field.
     if git.is_some() && cli.client.fleet_identity().await.is_err() {
         git = None;
     }
     let UpArgs { take_over, prune, dry_run, on, move_without_data, .. } = args;
     let mut request = DeployRequest {
-        origin: source::origin(&project.folder),
+        origin: project_origin::origin(&project.folder),
         take_over,
         services,
         prune: prune || project.removes_orphans,
@@ -447,23 +428,20 @@ async fn conclude(
     (dry_run, detach): (bool, bool),
 ) -> Result<(), CliError> {
     if format == Format::Table || !(dry_run || detach) {
-        begun
-            .notes
-            .iter()
-            .for_each(|note| cli.terminal.report(&format!("note: {}\n", show::printable(note))));
+        begun.notes.iter().for_each(|note| cli.terminal.report(&format!("note: {}\n", printable(note))));
     }
     if dry_run || detach {
         return cli.show(format, begun, |begun, colour| {
-            show::changes(begun, colour) + &show::not_waited(begun, dry_run)
+            project_view::changes(begun, colour) + &project_view::not_waited(begun, dry_run)
         });
     }
     if !begun.changes.is_empty() {
-        cli.terminal.report(&show::changes(begun, cli.terminal.stderr_colour));
+        cli.terminal.report(&project_view::changes(begun, cli.terminal.stderr_colour));
     }
     let ended = follow::until_ended(cli, begun).await?;
     if ended.state == ProjectState::Deployed {
         Box::pin(super::images::copies::wait_for_project(cli, &ended.name)).await;
     }
-    cli.show(format, &ended, show::services)?;
+    cli.show(format, &ended, project_view::services)?;
     follow::verdict(&ended, &mut |text| cli.terminal.report(text))
 }

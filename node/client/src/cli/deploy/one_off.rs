@@ -4,11 +4,11 @@ use clap::Args;
 use longshore_api::types::*;
 
 use super::follow::{activity_again, look_again};
-use super::show::printable;
-use super::source::take_project;
 use crate::cli::attach::{self, AttachOptions};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::printable;
+use crate::cli::project_source::take_project;
 use crate::cli::streams::{self, Printer, StreamEnd};
 
 #[derive(Debug, Args)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use longshore_api::types::{ProjectState, ProjectView, ServiceView};
 use longshore_core::Instant;
 
-use super::show::printable;
+use crate::cli::output::printable;
 use crate::cli::tables::cut;
 use crate::cli::terminal::{Size, Terminal};
 

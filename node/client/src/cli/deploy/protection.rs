@@ -8,9 +8,9 @@ use longshore_api::types::*;
 use longshore_compose::{Consistency, Protection};
 use longshore_core::{Instant, Runtime};
 
-use super::show::printable;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::printable;
 
 /// A longer first backup goes on without `up`.
 const FIRST_BACKUP_WAIT: Duration = Duration::from_secs(15);

@@ -5,13 +5,14 @@ use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
 use super::detached::FOLDER_TIMEOUT;
-use super::show::printable;
-use super::source::{self, SourceArgs};
-use super::{find, follow};
+use super::follow;
 use crate::cli::args::FormatArgs;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::output::count;
+use crate::cli::output::{count, printable};
+use crate::cli::project_lookup::{self, find};
+use crate::cli::project_origin;
+use crate::cli::project_source::{self, SourceArgs};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct DownArgs {
@@ -53,9 +54,9 @@ pub(in crate::cli) async fn down(cli: &mut CliContext<'_>, args: DownArgs) -> Re
     let (name, folder) = args.source.locate(cli.terminal)?;
     let known = cli.client.inspect_project(&name).await?;
     let (checked, option) = if args.options.volumes {
-        (source::check_origin_of_data(&known, &folder), " --volumes -p")
+        (project_origin::check_origin_of_data(&known, &folder), " --volumes -p")
     } else {
-        (source::check_origin(&known, &folder), "")
+        (project_origin::check_origin(&known, &folder), "")
     };
     checked
         .map_err(|error| error.hint(format!("to remove it anyway, run `longshore down{option} {name}`")))?;
@@ -68,8 +69,8 @@ async fn refuse_a_service(cli: &mut CliContext<'_>, name: &str) -> Result<(), Cl
     let is_service = match longshore_compose::load(&input) {
         Ok(own) => own.name != name && own.services.keys().chain(&own.others).any(|it| it == name),
         Err(_) => {
-            let own = source::of_folder(cli).await;
-            own.is_some_and(|(own, _)| own.name != name && source::has_service(&own, name))
+            let own = project_source::of_folder(cli).await;
+            own.is_some_and(|(own, _)| own.name != name && project_lookup::has_service(&own, name))
         }
     };
     if !is_service {
@@ -106,7 +107,7 @@ pub(super) async fn remove(
 /// Removes a project so that its record has all data. Redis, for one, first writes when it ends, and
 /// only a deployed project takes note of that.
 pub(super) async fn remove_after_last_writes(cli: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
-    let Some(mut view) = find(cli, name).await? else { return Ok(()) };
+    let Some(mut view) = find(&cli.client, name).await? else { return Ok(()) };
     let is_settled = !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack);
     if is_settled && !view.services.is_empty() {
         let stopping = cli.client.stop_project(name, &ServiceChoice::default()).await?;

@@ -3,30 +3,16 @@
 //! A container with the same name comes first, since these commands have always meant that one.
 
 use longshore_api::client::ClientError;
-use longshore_api::types::{ErrorCode, ProjectView};
+use longshore_api::types::ErrorCode;
 
 use super::compose::short_form;
-use super::source::{has_service, of_folder};
 use crate::cli::cli_context::CliContext;
 use crate::cli::containers::{self, RemoveArgs};
 use crate::cli::copy::{CopyArgs, in_container};
 use crate::cli::error::CliError;
+use crate::cli::project_source::own_services;
 use crate::cli::scale::ResizeArgs;
 use crate::cli::stats::StatsArgs;
-
-/// This folder's project, if all names are its services, and none is a container.
-pub(in crate::cli) async fn own_services(cli: &mut CliContext<'_>, names: &[String]) -> Option<ProjectView> {
-    let (own, _) = of_folder(cli).await?;
-    if names.is_empty() || !names.iter().all(|name| has_service(&own, name)) {
-        return None;
-    }
-    let listed = cli.client.list_containers(None).await.ok()?.containers;
-    let mut others = listed.iter().filter(|listed| {
-        own.services.iter().flat_map(|service| &service.containers).all(|it| it.name != listed.name)
-    });
-    let is_taken = others.any(|other| names.iter().any(|name| other.name.split('.').next() == Some(name)));
-    (!is_taken).then_some(own)
-}
 
 pub(in crate::cli) async fn copy(cli: &mut CliContext<'_>, args: CopyArgs) -> Result<(), CliError> {
     let place = in_container(&args.from).or(in_container(&args.to));

@@ -5,15 +5,18 @@
 use longshore_api::types::*;
 
 use super::daily::Change;
-use super::source::{check_origin, has_service, of_folder, refuse_a_cache, take_project};
-use super::{last_known, show};
 use crate::cli::args::Format;
 use crate::cli::attach::AttachOptions;
 use crate::cli::cli_context::CliContext;
 use crate::cli::containers::{self, ContainersArgs, StopArgs};
 use crate::cli::engines::{self, PsArgs};
 use crate::cli::error::{CliError, Exit};
-use crate::cli::streams::{self, ExecArgs};
+use crate::cli::exec::{self, ExecArgs};
+use crate::cli::output::printable;
+use crate::cli::project_lookup::{has_service, last_known};
+use crate::cli::project_origin::check_origin;
+use crate::cli::project_source::{of_folder, refuse_a_cache, take_project};
+use crate::cli::project_view;
 
 pub(super) async fn means_a_project(
     cli: &mut CliContext<'_>,
@@ -26,7 +29,7 @@ pub(super) async fn means_a_project(
     // A project's group may have no quorum, and containers must be reachable then.
     let listed = cli.client.list_containers(None).await.unwrap_or_default().containers;
     let is_container = listed.iter().any(|it| it.name.split('.').next() == Some(name) || it.name == *name);
-    Ok(!is_container && last_known(cli, name).await.is_ok())
+    Ok(!is_container && last_known(&cli.client, name).await.is_ok())
 }
 
 /// The project and the services that have containers with these names, such as `shop-web`.
@@ -106,18 +109,18 @@ pub(in crate::cli) async fn exec(cli: &mut CliContext<'_>, mut args: ExecArgs) -
         }
         exec_in_service(cli, args).await
     } else {
-        streams::exec(cli, args).await
+        exec::exec(cli, args).await
     }
 }
 
 pub(super) async fn exec_in_service(cli: &mut CliContext<'_>, mut args: ExecArgs) -> Result<(), CliError> {
     args.command.insert(0, args.name.clone());
     let project = take_project(cli, &mut args.command).await?;
-    let view = last_known(cli, &project).await?;
+    let view = last_known(&cli.client, &project).await?;
     let name = args.command.remove(0);
     let container = running_container(&view, &name, args.index, args.on.as_deref())?;
     (args.name, args.on, args.index) = (container.name.clone(), Some(container.node.clone()), None);
-    streams::exec(cli, args).await
+    exec::exec(cli, args).await
 }
 
 /// The healthiest container of a service. `index` counts from 1.
@@ -144,8 +147,7 @@ pub(super) fn running_container<'a>(
     });
     let Some((_, container)) = running.min_by_key(|(rank, _)| *rank) else {
         let which = index.map(|index| format!(" {index}")).unwrap_or_default();
-        let why =
-            service.waiting.as_ref().map(|why| format!(": it {}", show::printable(why))).unwrap_or_default();
+        let why = service.waiting.as_ref().map(|why| format!(": it {}", printable(why))).unwrap_or_default();
         return Err(failed(format!("{name} has no running container{which}{why}")));
     };
     Ok(container)
@@ -160,7 +162,7 @@ pub(in crate::cli) async fn ps(cli: &mut CliContext<'_>, args: PsArgs) -> Result
     else {
         return engines::ps(cli, args).await;
     };
-    cli.show(Format::Table, &view, show::container_table)?;
+    cli.show(Format::Table, &view, project_view::container_table)?;
     cli.terminal.report(&format!("only those of {}; `longshore ps --all` lists all containers\n", view.name));
     Ok(())
 }

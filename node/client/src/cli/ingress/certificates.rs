@@ -9,8 +9,8 @@ use x509_parser::pem::Pem;
 
 use super::{read_text, show};
 use crate::cli::cli_context::CliContext;
-use crate::cli::deploy::printable;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::printable;
 
 const POLL: Duration = Duration::from_millis(500);
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(90);

@@ -12,8 +12,8 @@ use longshore_model::ingress::covers_subnet;
 
 use super::args::{FormatArgs, ListArgs};
 use super::cli_context::CliContext;
-use super::deploy::project_or_own;
 use super::error::{CliError, Exit};
+use super::project_source::project_or_own;
 
 const FILE_BYTES_MAX: usize = 64 << 10;
 /// One of the first networks that Docker gives to a project.

@@ -4,7 +4,7 @@ use comfy_table::Color;
 use longshore_api::types::*;
 use longshore_core::Runtime;
 
-use crate::cli::deploy::printable;
+use crate::cli::output::printable;
 use crate::cli::output::{self, NONE, Text};
 
 fn latency(micros: u64) -> String {

@@ -17,9 +17,9 @@ pub(super) use self::render::{details, retention, summary};
 pub(super) use self::targets::{TargetCommand, target};
 use super::args::ListArgs;
 use super::cli_context::CliContext;
+use super::data_jobs::until_done;
 use super::error::{CliError, Exit};
 use super::output;
-use super::points::until_done;
 use super::terminal::Terminal;
 
 /// A request may list a large target, which may be slow.

@@ -13,7 +13,7 @@ use crate::cli::args::{FormatArgs, ListArgs};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output;
-use crate::cli::points::warn_if_inconclusive;
+use crate::cli::point_notes::warn_if_inconclusive;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a chore may wait for a node before the command gives up.

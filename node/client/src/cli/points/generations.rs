@@ -7,6 +7,7 @@ use super::jobs::{self, JobArgs};
 use super::{render, replacing};
 use crate::cli::args::Format;
 use crate::cli::cli_context::CliContext;
+use crate::cli::data_jobs;
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Text, one_line};
 
@@ -37,7 +38,7 @@ fn row(view: &GenerationView) -> Vec<Text> {
         (false, false) => "",
     };
     let away = if view.responds { "" } else { " (away)" };
-    let origin = view.origin.map(|kind| format!("{} ({})", time(view.began_at_ms), render::kind(kind)));
+    let origin = view.origin.map(|kind| format!("{} ({})", time(view.began_at_ms), data_jobs::kind(kind)));
     let cells = [
         format!("{}{role}", view.number),
         or_dash(view.node.clone()) + away,

@@ -9,14 +9,7 @@ use longshore_model::sessions::PointId;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{count, one_line, time};
-
-/// Nodes before release 0.26.0 have no notes, and neither has a session that does not exist.
-pub(super) async fn notes_of(cli: &CliContext<'_>, name: &str) -> Result<PointNotes, ClientError> {
-    match cli.client.point_notes(name).await {
-        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(PointNotes::default()),
-        notes => notes,
-    }
-}
+use crate::cli::point_notes::notes_of;
 
 /// Says what a project's newest point has left out: a cache, or files in its dumps.
 pub(super) async fn warn_of_omissions(cli: &mut CliContext<'_>, name: &str) {

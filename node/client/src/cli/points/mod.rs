@@ -7,7 +7,6 @@ mod files;
 mod generations;
 mod jobs;
 mod last_points;
-mod proof;
 mod render;
 mod replacing;
 mod schedule;
@@ -21,9 +20,7 @@ use clap::{Args, Subcommand};
 
 pub(super) use at_url::point_at_url;
 pub(super) use failover::{FenceArgs, fence, take_over};
-pub(super) use jobs::{error_of_job, until_done};
 pub(super) use last_points::confirm_expiry;
-pub(super) use proof::warn_if_inconclusive;
 pub(super) use render::unprotected;
 pub(super) use schedule::ScheduleArgs;
 pub(super) use sessions::{ProjectCommand, SessionCommand, VolumeCommand, project, sessions, volumes};

@@ -2,6 +2,7 @@
 
 use comfy_table::Color;
 
+use crate::cli::data_jobs::{kind, step_line};
 use crate::cli::offsite;
 use crate::cli::output::{self, Text, bytes, one_line, span};
 use longshore_api::types::*;
@@ -9,10 +10,6 @@ use longshore_model::messages::host_loss::was_not_needed;
 
 /// Most sessions that `status` names. `session ls` has all.
 const UNPROTECTED_SHOWN: usize = 10;
-
-pub(super) fn kind(kind: JobKind) -> String {
-    format!("{kind:?}").to_lowercase()
-}
 
 fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     one_line(&names.into_iter().map(String::as_str).collect::<Vec<_>>().join(", "))
@@ -90,53 +87,9 @@ pub(super) fn verified(point: &PointView) -> String {
     point.holders.iter().map(line).collect()
 }
 
-/// Such as `[2/5] fill on birch: writing pgdata, 512 MiB of 1.00 GiB, 180 MiB/s, 3s left`.
-pub(super) fn step(job: &JobView) -> String {
-    let name = job.steps.get(job.step as usize).map_or("", String::as_str);
-    let mut line = format!("[{}/{}] {name} on {}", job.step + 1, job.steps.len(), job.node);
-    if !job.doing.is_empty() {
-        line += &format!(": {}", job.doing);
-    }
-    if job.total_bytes > 0 {
-        line += &format!(", {} of {}", bytes(job.done_bytes), bytes(job.total_bytes));
-    }
-    if let Some(seconds) = job.total_bytes.saturating_sub(job.done_bytes).checked_div(job.bytes_per_s) {
-        line +=
-            &format!(", {}/s, {} left", bytes(job.bytes_per_s), span((seconds + 1).saturating_mul(1_000)));
-    }
-    if let Some(error) = &job.error {
-        line += &format!("; tried again after: {error}");
-    }
-    one_line(&line)
-}
-
 /// A project that is down has data too. A new copy has none.
 pub(super) fn replaces_data(plan: &JobPlan) -> bool {
     plan.from.is_some() || plan.point.as_ref().is_some_and(|point| point.session == plan.session)
-}
-
-/// Which data a project has while its job is at this step, or after the job has ended there.
-/// `None`: the job replaces no data.
-pub(super) fn data_at(name: &str, job: &JobView) -> Option<String> {
-    if job.kind == JobKind::Test {
-        return None;
-    }
-    let switch = job.steps.iter().position(|step| step == "switch")?;
-    let has_switched = job.step as usize > switch;
-    Some(if has_switched && !job.running {
-        format!(
-            "`longshore project generations {name}` lists the old and the new volumes; \
-             if the new ones are in use, `longshore project undo {name}` returns to the old"
-        )
-    } else if has_switched {
-        format!(
-            "{name} has switched its volumes, and `longshore project generations {name}` lists the old and the new ones"
-        )
-    } else if job.running {
-        format!("{name} keeps its present volumes until the step `switch`")
-    } else {
-        format!("{name} keeps its present volumes")
-    })
 }
 
 pub(super) fn plan(plan: &JobPlan) -> String {
@@ -242,7 +195,7 @@ pub(super) fn sessions(all: &[SessionView], colour: bool) -> String {
 
 fn job(job: &JobView) -> String {
     let state = match &job.error {
-        _ if job.running => step(job),
+        _ if job.running => step_line(job),
         Some(error) if was_not_needed(error) => one_line(error),
         Some(error) => format!("failed: {}", one_line(error)),
         None => format!("done in {:.1} s", job.took_ms as f64 / 1e3),
@@ -306,7 +259,7 @@ mod tests {
             bytes_per_s: 180 << 20,
             ..JobView::default()
         };
-        let line = step(&job);
+        let line = step_line(&job);
         assert!(line.starts_with("[2/2] fill on birch: writing ") && !line.contains('\x1b'), "{line}");
         assert!(line.ends_with("pgdata, 512 MiB of 1.00 GiB, 180 MiB/s, 3s left"), "{line}");
     }

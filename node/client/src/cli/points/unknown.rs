@@ -5,8 +5,8 @@ use longshore_api::types::ErrorCode;
 use longshore_model::sessions::PointId;
 
 use crate::cli::cli_context::CliContext;
-use crate::cli::deploy::{folder_has_service, own_project};
 use crate::cli::error::CliError;
+use crate::cli::project_source::{folder_has_service, own_project};
 
 fn is_missing<T>(reply: Result<T, ClientError>) -> bool {
     matches!(reply, Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound)

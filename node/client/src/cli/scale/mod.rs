@@ -209,7 +209,7 @@ impl FleetCommand {
 
 async fn in_fleet(cli: &mut CliContext<'_>, mut command: FleetCommand) -> Result<(), CliError> {
     if let Some(name) = command.service()
-        && let Some(project) = super::deploy::own_services(cli, std::slice::from_ref(name)).await
+        && let Some(project) = super::project_source::own_services(cli, std::slice::from_ref(name)).await
     {
         *name = format!("{}-{name}", project.name);
     }

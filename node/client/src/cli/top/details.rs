@@ -1,6 +1,6 @@
 //! All details of a row, as text.
 
-use crate::cli::{node, op, output, ring};
+use crate::cli::{node, op_view, output, ring};
 use longshore_api::overview::{GroupRow, NodeRow, OperationRow};
 
 pub(super) fn details_of_node(row: &NodeRow) -> String {
@@ -36,5 +36,5 @@ pub(super) fn details_of_group(row: &GroupRow) -> String {
 }
 
 pub(super) fn details_of_operation(row: &OperationRow) -> String {
-    op::render(&row.view, false)
+    op_view::render(&row.view, false)
 }

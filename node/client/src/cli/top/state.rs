@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::details;
-use crate::cli::deploy::show;
 use crate::cli::output;
+use crate::cli::project_view;
 use longshore_api::overview::{Answers, Overview, Query};
 use longshore_api::types::{NodeList, OperationView, ProjectView, RingView, StatusView};
 
@@ -219,7 +219,7 @@ impl State {
             }
             Pane::Projects => {
                 let project = self.projects().iter().find(|project| project.name == *id);
-                ("project", project.map(|project| show::containers(project, false)))
+                ("project", project.map(|project| project_view::containers(project, false)))
             }
         };
         let gone = match pane {

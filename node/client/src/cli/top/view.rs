@@ -9,8 +9,8 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
 use super::state::{HELP, Overlay, Pane, State};
-use crate::cli::deploy::show;
 use crate::cli::output::{self, Text};
+use crate::cli::project_view;
 use crate::cli::tables::cut;
 use longshore_api::overview::Tone;
 use longshore_api::types::ProjectView;
@@ -304,7 +304,7 @@ fn content(state: &State, pane: Pane) -> (&'static str, Vec<&'static str>, Vec<C
 }
 
 fn project_cells(project: &ProjectView) -> Cells {
-    let Text(state, colour) = show::state(project);
+    let Text(state, colour) = project_view::state(project);
     let tone = match colour {
         Some(comfy_table::Color::Red) => Tone::Bad,
         Some(comfy_table::Color::Yellow) => Tone::Warning,
@@ -315,9 +315,9 @@ fn project_cells(project: &ProjectView) -> Cells {
     vec![
         plain(&project.name),
         (state, tone),
-        plain(&show::ready_containers(project)),
+        plain(&project_view::ready_containers(project)),
         plain(project.host.as_deref().unwrap_or(output::NONE)),
-        plain(&show::published_ports(project).0),
+        plain(&project_view::published_ports(project).0),
     ]
 }
 

@@ -6,14 +6,16 @@ use clap::Args;
 use longshore_api::types::*;
 use longshore_compose::Project;
 
-use super::super::show::{self, printable};
-use super::super::{UpArgs, find, follow, put_on_record};
+use super::super::{UpArgs, follow, put_on_record};
 use super::lifecycle::{exit_with, stop_services};
 use super::logs::{LogReader, POLL};
 use super::members::{exit_of_service, has_started_all, is_rolling, members};
 use super::up::report_notes;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::printable;
+use crate::cli::project_lookup::find;
+use crate::cli::project_view;
 use crate::cli::signals;
 
 /// The options that conflict with `--detach`.
@@ -166,7 +168,7 @@ impl Observer {
     /// Returns the exit code that aborts the command. `None`: all containers have ended.
     async fn until_the_end(&mut self, cli: &mut CliContext<'_>) -> Result<Option<i64>, CliError> {
         loop {
-            let view = match find(cli, &self.project).await {
+            let view = match find(&cli.client, &self.project).await {
                 Ok(Some(view)) => view,
                 Ok(None) => return Ok(None),
                 // The containers outlive an election, or a restart of the node.
@@ -214,7 +216,7 @@ impl Observer {
             return Ok(());
         }
         follow::verdict(view, &mut |text| cli.terminal.report(text))?;
-        cli.terminal.report(&show::services(view, cli.terminal.stderr_colour));
+        cli.terminal.report(&project_view::services(view, cli.terminal.stderr_colour));
         Ok(())
     }
 

@@ -6,9 +6,9 @@ use clap::Args;
 use longshore_compose::Project;
 
 use super::super::config::check_schedules;
-use super::super::source::SourceArgs;
 use super::files::{Files, usage};
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_source::SourceArgs;
 use crate::cli::terminal::Terminal;
 
 #[derive(Debug, Args)]

@@ -13,7 +13,8 @@ use crate::cli::attach::AttachOptions;
 use crate::cli::cli_context::CliContext;
 use crate::cli::copy::{self, in_container};
 use crate::cli::error::{CliError, Exit};
-use crate::cli::streams::{self, ExecArgs};
+use crate::cli::exec::{self, ExecArgs};
+use crate::cli::streams;
 use crate::cli::terminal::Terminal;
 
 /// The options that `exec` and `run` share.
@@ -95,7 +96,7 @@ pub(super) async fn exec(
     let ProcessOptions { detach, env, user, workdir, .. } = process;
     if !detach {
         let args = ExecArgs { env, user, workdir, on, interactive, tty, index: None, name, command };
-        return streams::exec(cli, args).await;
+        return exec::exec(cli, args).await;
     }
     let exec = ExecRequest { command, env: streams::with_values(cli, env), user, working_dir: workdir, on };
     let request = AttachRequest { exec, terminal: None, files: None };

@@ -8,10 +8,10 @@ use longshore_api::types::{ErrorCode, ProjectView, ServiceView};
 use longshore_compose::{Input, Project};
 
 use super::super::config::check_schedules;
-use super::super::last_known;
-use super::super::source::{check_origin, check_origin_of_data, has_service};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_lookup::{has_service, last_known};
+use crate::cli::project_origin::{check_origin, check_origin_of_data};
 
 /// What the options before the verb say.
 pub(super) struct Files {
@@ -104,7 +104,7 @@ impl Files {
         let (name, folder) = self.locate()?;
         let is_only_named = self.input.name.is_some() && self.input.files.is_empty();
         let file = if is_only_named { None } else { longshore_compose::load(&self.input).ok() };
-        let view = match last_known(cli, &name).await {
+        let view = match last_known(&cli.client, &name).await {
             Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => None,
             found => Some(found?),
         };

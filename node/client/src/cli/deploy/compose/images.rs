@@ -7,12 +7,12 @@ use longshore_api::types::*;
 use longshore_compose::{Project, Service};
 
 use super::super::builds::Builds;
-use super::super::find;
 use super::super::mounts::Packer;
 use super::super::prebuilt::{BuildHost, BuildOverrides};
 use super::files::{Files, load};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit, render_error};
+use crate::cli::project_lookup::find;
 use crate::cli::streams::with_values;
 
 #[derive(Debug, Args)]
@@ -82,7 +82,7 @@ pub(super) struct PushOptions {
 }
 
 async fn host_of(cli: &CliContext<'_>, project: &Project, is_quiet: bool) -> Result<BuildHost, CliError> {
-    let known = find(cli, &project.name).await?;
+    let known = find(&cli.client, &project.name).await?;
     Ok(BuildHost::new(&project.name, known.as_ref(), is_quiet))
 }
 

@@ -10,7 +10,6 @@ use longshore_api::types::*;
 use longshore_core::{Instant, Runtime};
 
 use super::super::daily::Change;
-use super::super::source::SourceArgs;
 use super::super::{UpArgs, follow, remove};
 use super::files::{Files, PullPolicy, Selection, is_in_file, load};
 use super::members::{exit_of_service, is_rolling, members};
@@ -18,6 +17,7 @@ use super::up::{deploy_quietly, remove_containers};
 use crate::cli::args::{Format, args_of};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_source::SourceArgs;
 
 const KILL: &str = "SIGKILL";
 const POLL: Duration = Duration::from_millis(200);

@@ -9,11 +9,12 @@ use longshore_api::client::{Client, ClientError, Watch};
 use longshore_api::types::*;
 use longshore_core::{Instant, Runtime};
 
-use super::super::{follow, last_known};
+use super::super::follow;
 use super::files::Files;
 use super::members::{Member, is_rolling, members};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_lookup::last_known;
 use crate::cli::since::{parse_since, whole_seconds};
 use crate::cli::streams::Printer;
 
@@ -158,7 +159,7 @@ impl LogReader {
                 break;
             }
             self.print_for(cli, POLL).await?;
-            match last_known(cli, &view.name).await {
+            match last_known(&cli.client, &view.name).await {
                 Ok(next) => view = next,
                 Err(error) if error.is_transient() => {}
                 Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => break,

@@ -22,10 +22,10 @@ use clap::{Args, Subcommand};
 use self::files::Files;
 pub(super) use self::logs::show_logs;
 pub(in crate::cli) use self::refusals::{refusal, typed_line};
-use super::source::SourceArgs;
 use crate::cli::args::{ColourChoice, GlobalArgs, args_of};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_source::SourceArgs;
 use crate::cli::terminal::Terminal;
 use crate::cli::version::VERSION;
 

@@ -2,9 +2,8 @@
 
 use serde_json::Value;
 
-use super::super::show::printable;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::output::{self, Text};
+use crate::cli::output::{self, Text, printable};
 
 const TEMPLATE_HINT: &str = "write table, json, or fields such as '{{.Name}} {{.Status}}'";
 

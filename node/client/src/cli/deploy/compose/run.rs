@@ -12,13 +12,14 @@ use longshore_compose::{Input, Project};
 use serde_json::json;
 
 use super::super::prebuilt::STAND_IN_SUFFIX;
-use super::super::{UpArgs, find, follow, one_off, put_on_record};
+use super::super::{UpArgs, follow, one_off, put_on_record};
 use super::exec::ProcessOptions;
 use super::files::{Files, PullPolicy, load};
 use super::up::{deploy_quietly, leave_alone, remove_containers};
 use crate::cli::args::args_of;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::project_lookup::find;
 use crate::cli::streams;
 
 /// How often the end of a run is looked for, before its stand-in is left to another run.
@@ -152,7 +153,7 @@ async fn prepare(
     options: &RunOptions,
 ) -> Result<String, CliError> {
     let mut name = options.service().clone();
-    let known = find(cli, &project.name).await?;
+    let known = find(&cli.client, &project.name).await?;
     let deployed = Vec::from_iter(known.into_iter().flat_map(|view| view.services));
     let has_containers = deployed.iter().any(|service| service.name == name && service.wanted > 0);
     if !has_containers {

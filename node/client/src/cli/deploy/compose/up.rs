@@ -8,15 +8,16 @@ use longshore_api::types::*;
 use longshore_compose::{Copies, Input, Project, Service};
 
 use super::super::daily::Change;
-use super::super::show::printable;
-use super::super::source::SourceArgs;
-use super::super::{UpArgs, find, follow, put_on_record, roll_out};
+use super::super::{UpArgs, follow, put_on_record, roll_out};
 use super::attached::{self, AttachOptions};
 use super::files::{Files, PullPolicy, load};
 use super::members::{exit_code, has_started_all};
 use crate::cli::args::{Format, args_of};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::printable;
+use crate::cli::project_lookup::find;
+use crate::cli::project_source::SourceArgs;
 
 #[derive(Debug, Args)]
 pub(super) struct UpOptions {
@@ -103,7 +104,7 @@ pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptio
     let is_attached = !is_detached && (!files.is_short || options.attach.is_asked_for());
     let attachment = options.attach.plan(&project, &options.services)?;
 
-    let known = find(cli, &project.name).await?;
+    let known = find(&cli.client, &project.name).await?;
     if options.no_recreate {
         Box::pin(keep_containers(cli, &mut project, known.as_ref(), &options, files)).await?;
     }
@@ -139,7 +140,7 @@ pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptio
         return Err(error);
     }
     let before = known.map_or(0, |view| view.revision);
-    match find(cli, &name).await {
+    match find(&cli.client, &name).await {
         Ok(Some(view)) if view.revision > before && has_started_all(&view, &services) => {
             cli.terminal.report(&format!("warning: {}; with --wait, that is an error\n", error.message));
             Ok(())

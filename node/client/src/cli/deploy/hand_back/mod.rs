@@ -22,13 +22,15 @@ use longshore_core::{Instant, Runtime};
 use self::destinations::Destinations;
 use self::folders::Folder;
 use super::detached::FOLDER_TIMEOUT;
-use super::show::printable;
-use super::source::{self, SourceArgs};
-use super::{find, remove};
+use super::remove;
 use crate::cli::args::FormatArgs;
 use crate::cli::cli_context::CliContext;
+use crate::cli::data_jobs::until_done;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::points::until_done;
+use crate::cli::output::printable;
+use crate::cli::project_lookup::find;
+use crate::cli::project_origin;
+use crate::cli::project_source::{self, SourceArgs};
 
 const POLL: Duration = Duration::from_millis(200);
 /// Between two lines about one copy.
@@ -222,15 +224,15 @@ fn listed(view: &HandBackView, is_done: bool) -> String {
 
 pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackArgs) -> Result<(), CliError> {
     let input = args.source.input(cli.terminal)?;
-    let (name, folder) = source::locate(&input)?;
+    let (name, folder) = project_source::locate(&input)?;
     let known = cli.client.inspect_project(&name).await?;
     let option = args.source.project.as_ref().map(|name| format!(" -p {name}")).unwrap_or_default();
     if option.is_empty() {
         let hint = format!("if this folder is for that project, run `longshore hand-back -p {name}`");
-        source::check_origin_of_data(&known, &folder).map_err(|error| error.hint(hint))?;
+        project_origin::check_origin_of_data(&known, &folder).map_err(|error| error.hint(hint))?;
     }
     let mut request = HandBackRequest::default();
-    request.origin = source::origin(&folder);
+    request.origin = project_origin::origin(&folder);
     request.checkout = Checkout::of(&folder);
     request.force = args.force;
     let client = cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
@@ -267,7 +269,7 @@ pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackAr
 
     remove::remove_after_last_writes(cli, &name).await?;
     // A project without data has no record after its removal.
-    if find(cli, &name).await?.is_some() {
+    if find(&cli.client, &name).await?.is_some() {
         let hint = format!("{name} is down, and has all its data; repeat the command, or run `longshore up`");
         view = Box::pin(command.carry_out(cli, &view)).await.map_err(|error| error.or_hint(hint))?;
         view.left_behind.extend(caches);

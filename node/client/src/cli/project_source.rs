@@ -1,17 +1,16 @@
 //! Finds the compose file and the project that a command means.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use clap::Args;
-use longshore_api::types::{GitCheckout, ProjectView};
+use longshore_api::types::ProjectView;
 use longshore_compose::Input;
-use longshore_model::projects::remote_name;
 
-use super::show::printable;
-use crate::cli::cli_context::CliContext;
-use crate::cli::error::{CliError, Exit};
-use crate::cli::terminal::Terminal;
+use super::cli_context::CliContext;
+use super::error::{CliError, Exit};
+use super::project_lookup::{has_service, last_known};
+use super::project_origin::check_origin;
+use super::terminal::Terminal;
 
 #[derive(Debug, Default, Args)]
 pub(super) struct SourceArgs {
@@ -73,54 +72,6 @@ pub(super) fn locate(input: &Input) -> Result<(String, PathBuf), CliError> {
     })
 }
 
-/// Tells projects of the same name apart.
-pub(super) fn origin(folder: &Path) -> String {
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    format!("{host}:{}", folder.canonicalize().as_deref().unwrap_or(folder).display())
-}
-
-/// `None`: the folder is in no Git checkout, or `git` is missing.
-pub(super) fn checkout(folder: &Path) -> Option<GitCheckout> {
-    folder.ancestors().find(|above| above.join(".git").exists())?;
-    let git = |arguments: &[&str]| {
-        let ended = Command::new("git")
-            .args(["--no-optional-locks", "-C"])
-            .arg(folder)
-            .args(arguments)
-            .output()
-            .ok()?;
-        ended.status.success().then(|| String::from_utf8_lossy(&ended.stdout).trim().to_owned())
-    };
-    let (commit, path) = (git(&["rev-parse", "HEAD"])?, git(&["rev-parse", "--show-prefix"])?);
-    let is_changed = !git(&["status", "--porcelain", "--untracked-files=no", "."])?.is_empty();
-    let repository = git(&["remote", "get-url", "origin"])
-        .map(|url| format!("{}#{}", remote_name(&url), path.trim_end_matches('/')));
-    Some(GitCheckout { repository, commit: commit + if is_changed { "+" } else { "" } })
-}
-
-/// On a shared fleet, two folders named `app` are rarely the same application.
-pub(super) fn check_origin(known: &ProjectView, folder: &Path) -> Result<(), CliError> {
-    // Without a majority, a node may know only the containers.
-    let is_unknown = known.services.is_empty() || known.stale && known.origin.is_empty();
-    if is_unknown { Ok(()) } else { check_origin_of_data(known, folder) }
-}
-
-/// The same for a command that concerns its data, which a removed project still has.
-pub(super) fn check_origin_of_data(known: &ProjectView, folder: &Path) -> Result<(), CliError> {
-    let origin = origin(folder);
-    let is_clone = || checkout(folder).is_some_and(|it| it.repository == known.repository);
-    if known.origin == origin || known.repository.is_some() && is_clone() {
-        return Ok(());
-    }
-    let message = format!("{} was deployed from {}, not from {origin}", known.name, known.origin);
-    Err(CliError::new(Exit::Failed, printable(&message))
-        .hint(format!("if you mean it, name it in the command: {}", known.name)))
-}
-
-pub(super) fn has_service(project: &ProjectView, name: &str) -> bool {
-    project.services.iter().chain(&project.jobs).any(|service| service.name == name)
-}
-
 /// For a command that needs a container of the service.
 pub(super) fn refuse_a_cache(project: &ProjectView, name: &str) -> Result<(), CliError> {
     match project.services.iter().find(|it| it.name == name).and_then(|it| it.cache.as_ref()) {
@@ -133,30 +84,18 @@ pub(super) fn refuse_a_cache(project: &ProjectView, name: &str) -> Result<(), Cl
 }
 
 /// The name and the folder of the project whose compose file is in the working folder, or above it.
-pub(in crate::cli) fn own_project(terminal: &mut Terminal) -> Option<(String, PathBuf)> {
+pub(super) fn own_project(terminal: &mut Terminal) -> Option<(String, PathBuf)> {
     SourceArgs::default().locate(terminal).ok()
-}
-
-/// Refuses a project that only shares its name with a folder. Other errors are the command's to report.
-pub(in crate::cli) async fn check_implied(
-    cli: &CliContext<'_>,
-    name: &str,
-    folder: &Path,
-) -> Result<(), CliError> {
-    match super::last_known(cli, name).await {
-        Ok(known) => check_origin(&known, folder),
-        Err(_) => Ok(()),
-    }
 }
 
 /// The project of the working folder with that folder, if the fleet has one of its name.
 pub(super) async fn of_folder(cli: &mut CliContext<'_>) -> Option<(ProjectView, PathBuf)> {
     let (name, folder) = own_project(cli.terminal)?;
-    Some((super::last_known(cli, &name).await.ok()?, folder))
+    Some((last_known(cli, &name).await.ok()?, folder))
 }
 
 /// The project with this name, or else that of the working folder.
-pub(in crate::cli) async fn project_or_own(
+pub(super) async fn project_or_own(
     cli: &mut CliContext<'_>,
     name: Option<String>,
 ) -> Result<String, CliError> {
@@ -182,4 +121,25 @@ pub(super) async fn take_project(
         Some((own, folder)) => check_origin(&own, &folder).map(|()| own.name),
         None => Ok(words.remove(0)),
     }
+}
+
+/// Most subcommands need no compose file, so a missing or invalid one is no error here.
+pub(super) fn folder_has_service(name: &str, terminal: &mut Terminal) -> bool {
+    let Ok(input) = SourceArgs::default().input(terminal) else { return false };
+    longshore_compose::load(&input)
+        .is_ok_and(|project| project.services.contains_key(name) || project.others.contains(name))
+}
+
+/// This folder's project, if all names are its services, and none is a container.
+pub(super) async fn own_services(cli: &mut CliContext<'_>, names: &[String]) -> Option<ProjectView> {
+    let (own, _) = of_folder(cli).await?;
+    if names.is_empty() || !names.iter().all(|name| has_service(&own, name)) {
+        return None;
+    }
+    let listed = cli.client.list_containers(None).await.ok()?.containers;
+    let mut others = listed.iter().filter(|listed| {
+        own.services.iter().flat_map(|service| &service.containers).all(|it| it.name != listed.name)
+    });
+    let is_taken = others.any(|other| names.iter().any(|name| other.name.split('.').next() == Some(name)));
+    (!is_taken).then_some(own)
 }

@@ -2,7 +2,8 @@
 
 use comfy_table::Color;
 
-use super::super::output::{self, Text};
+use super::error::CliError;
+use super::output::{self, Text};
 use longshore_api::types::{
     BuildView, MissingNode, OperationView, ProjectState, ProjectView, SubOperationView,
 };
@@ -30,7 +31,7 @@ fn state_in_list(operation: &OperationView, projects: &[ProjectView]) -> Text {
     }
 }
 
-pub(in crate::cli) fn render_list(
+pub(super) fn render_list(
     operations: &[OperationView],
     projects: &[ProjectView],
     now_ms: u64,
@@ -70,7 +71,7 @@ fn by(client: Option<&str>, node: &str) -> String {
     }
 }
 
-pub(in crate::cli) fn render(operation: &OperationView, colour: bool) -> String {
+pub(super) fn render(operation: &OperationView, colour: bool) -> String {
     let mut pairs = vec![
         ("id", operation.id.clone()),
         ("session", operation.session.clone()),
@@ -132,13 +133,13 @@ pub(in crate::cli) fn render(operation: &OperationView, colour: bool) -> String 
 }
 
 /// The unit of an operation's progress.
-pub(in crate::cli) fn unit(operation: &OperationView) -> &'static str {
+pub(super) fn unit(operation: &OperationView) -> &'static str {
     if operation.build.is_some() { "steps" } else { "layers" }
 }
 
 /// Progress as far as the engine reports it, such as `2 of 5 layers, 12.0 MiB of 40.0 MiB`. While
 /// the folder of a build is transferred: only bytes.
-pub(in crate::cli) fn progress(unit: &str, sub: &SubOperationView) -> String {
+pub(super) fn progress(unit: &str, sub: &SubOperationView) -> String {
     if sub.layers_total == 0 && sub.total_bytes == 0 {
         return output::NONE.to_owned();
     }
@@ -150,4 +151,8 @@ pub(in crate::cli) fn progress(unit: &str, sub: &SubOperationView) -> String {
         return layers;
     }
     format!("{layers}, {} of {}", output::bytes(sub.current_bytes), output::bytes(sub.total_bytes))
+}
+
+pub(super) fn with_list_hint(error: impl Into<CliError>) -> CliError {
+    error.into().or_hint("`longshore op ls` lists the operations")
 }

@@ -5,19 +5,9 @@ use std::collections::BTreeMap;
 use comfy_table::Color;
 use longshore_core::Runtime;
 
-use crate::cli::args::ListArgs;
-use crate::cli::cli_context::CliContext;
-use crate::cli::error::CliError;
-use crate::cli::error::Exit;
-use crate::cli::images::shortened;
-use crate::cli::output::{self, NONE, Text};
-use crate::cli::ways_back::ways_back;
+use super::images::shortened;
+use super::output::{self, NONE, Text, printable};
 use longshore_api::types::*;
-
-/// Text of containers and files must not control the terminal.
-pub(in crate::cli) fn printable(text: &str) -> String {
-    text.chars().map(|it| if it.is_control() { ' ' } else { it }).collect()
-}
 
 /// Shortens the digests of local builds. One that the user has written stays as it is.
 fn brief(text: &str) -> String {
@@ -59,7 +49,7 @@ pub(super) fn not_waited(view: &DeployView, is_dry: bool) -> String {
 }
 
 /// A project is only as well as its containers are now, however its last deploy has ended.
-pub(in crate::cli) fn state(view: &ProjectView) -> Text {
+pub(super) fn state(view: &ProjectView) -> Text {
     let is_stopped = view.services.iter().any(|it| it.stopped);
     let some_run = view
         .services
@@ -99,7 +89,7 @@ fn data(view: &ProjectView) -> String {
 
 /// Where the relative paths, the anonymous volumes and the routes of a project are, a line for
 /// each.
-pub(in crate::cli) fn whereabouts(view: &ProjectView) -> String {
+pub(super) fn whereabouts(view: &ProjectView) -> String {
     let line = |store: &StoreView| {
         let StoreView { mount, node, location, .. } = store;
         let place = if location.is_empty() { node.clone() } else { format!("{node}:{location}") };
@@ -124,7 +114,7 @@ pub(in crate::cli) fn whereabouts(view: &ProjectView) -> String {
     view.stores.iter().map(line).chain(urls).collect()
 }
 
-pub(in crate::cli) fn warnings(view: &ProjectView) -> String {
+pub(super) fn warnings(view: &ProjectView) -> String {
     view.problems.iter().map(|problem| format!("warning: {}\n", printable(problem))).collect()
 }
 
@@ -178,20 +168,20 @@ fn remarks(view: &ProjectView) -> String {
 }
 
 /// Such as `3/4`. Services that have completed do not count.
-pub(in crate::cli) fn ready_containers(view: &ProjectView) -> String {
+pub(super) fn ready_containers(view: &ProjectView) -> String {
     let has_work =
         |it: &&ServiceView| it.ready < it.wanted || it.containers.iter().any(|it| it.state != "completed");
     let sum = |of: fn(&ServiceView) -> u32| view.services.iter().filter(has_work).map(of).sum::<u32>();
     format!("{}/{}", sum(|it| it.ready.min(it.wanted)), sum(|it| it.wanted))
 }
 
-pub(in crate::cli) fn published_ports(view: &ProjectView) -> Text {
+pub(super) fn published_ports(view: &ProjectView) -> Text {
     let ports = view.services.iter().flat_map(|it| &it.ports).filter_map(|it| it.split("->").next());
     or_none(Vec::from_iter(ports).join(", "))
 }
 
 /// `losses`: by project, what the death of its host would do.
-fn projects(views: &[ProjectView], losses: &BTreeMap<String, String>, colour: bool) -> String {
+pub(super) fn projects(views: &[ProjectView], losses: &BTreeMap<String, String>, colour: bool) -> String {
     let row = |view: &ProjectView| {
         let known = |text: String| or_none(if view.revision == 0 { String::new() } else { text });
         let pinned = if view.data.is_empty() { "" } else { " (pinned)" };
@@ -211,7 +201,7 @@ fn projects(views: &[ProjectView], losses: &BTreeMap<String, String>, colour: bo
         + &views.iter().map(remarks).collect::<String>()
 }
 
-pub(in crate::cli) fn containers(view: &ProjectView, colour: bool) -> String {
+pub(super) fn containers(view: &ProjectView, colour: bool) -> String {
     let fields = [
         ("State", state(view).0),
         (
@@ -270,65 +260,4 @@ pub(super) fn container_table(view: &ProjectView, colour: bool) -> String {
         rows.collect(),
         colour,
     )
-}
-
-#[derive(Debug, clap::Args)]
-pub(in crate::cli) struct LsArgs {
-    /// Name of a project
-    project: Option<String>,
-    #[command(flatten)]
-    list: ListArgs,
-}
-
-pub(in crate::cli) async fn ls(cli: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
-    match show_projects(cli, args).await {
-        Err(error) if error.exit == Exit::NoQuorum => {
-            for way in ways_back(&cli.client).await {
-                cli.terminal.report(&format!("{way}\n"));
-            }
-            // An error without a message only sets the exit code of a stale listing.
-            let hint = "`longshore status` names the missing hosts, and has the command for each project";
-            Err(if error.message.is_empty() { error } else { error.hint(hint) })
-        }
-        shown => shown,
-    }
-}
-
-async fn show_projects(cli: &mut CliContext<'_>, LsArgs { project, list }: LsArgs) -> Result<(), CliError> {
-    let lines =
-        |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();
-    if let Some(name) = project {
-        let view = present_or_last_known(cli, &name).await?;
-        let has_line = !list.quiet && !output::is_json(list.format) && !view.stale;
-        let line = if has_line { super::protection::line(&cli.client, &name).await } else { String::new() };
-        match list.quiet {
-            true => {
-                cli.print(&lines(&mut view.services.iter().flat_map(|it| &it.containers).map(|it| &it.name)))?
-            }
-            false => cli.show(list.format, &view, |view, colour| containers(view, colour) + &line)?,
-        }
-        return check_current(&[view]);
-    }
-    let views = cli.client.list_projects().await?;
-    let has_table = !list.quiet && !output::is_json(list.format) && !views.is_empty();
-    let losses = if has_table { super::protection::host_losses(&cli.client).await } else { BTreeMap::new() };
-    match list.quiet {
-        true => cli.print(&lines(&mut views.iter().map(|view| &view.name)))?,
-        false => cli.show(list.format, &views, |views, colour| projects(views, &losses, colour))?,
-    }
-    check_current(&views)
-}
-
-async fn present_or_last_known(cli: &CliContext<'_>, name: &str) -> Result<ProjectView, CliError> {
-    match cli.client.inspect_project(name).await.map_err(CliError::from) {
-        Err(error) if error.exit == Exit::NoQuorum => {
-            let listed = cli.client.list_projects().await.unwrap_or_default();
-            listed.into_iter().find(|view| view.name == name).ok_or(error)
-        }
-        found => found,
-    }
-}
-
-fn check_current(views: &[ProjectView]) -> Result<(), CliError> {
-    if views.iter().any(|view| view.stale) { Err(CliError::quiet(Exit::NoQuorum)) } else { Ok(()) }
 }

@@ -1,13 +1,15 @@
-//! Says when a test or a drill has neither failed nor proved a restore.
+//! What the fleet has noted about a project's recovery points, and about their tests.
 
-use super::last_points::notes_of;
-use crate::cli::cli_context::CliContext;
-use crate::cli::error::CliError;
-use crate::cli::output::one_line;
+use longshore_api::client::ClientError;
+use longshore_api::types::{ErrorCode, PointNotes};
+
+use super::cli_context::CliContext;
+use super::error::CliError;
+use super::output::one_line;
 
 /// Returns whether it has warned. `tested`: the session with the result, which for a drill is the
 /// `project` itself.
-pub(in crate::cli) async fn warn_if_inconclusive(
+pub(super) async fn warn_if_inconclusive(
     cli: &mut CliContext<'_>,
     tested: &str,
     project: &str,
@@ -20,4 +22,12 @@ pub(in crate::cli) async fn warn_if_inconclusive(
         one_line(&why)
     ));
     Ok(true)
+}
+
+/// Nodes before release 0.26.0 have no notes, and neither has a session that does not exist.
+pub(super) async fn notes_of(cli: &CliContext<'_>, name: &str) -> Result<PointNotes, ClientError> {
+    match cli.client.point_notes(name).await {
+        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(PointNotes::default()),
+        notes => notes,
+    }
 }
