@@ -13,6 +13,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::error::{CliError, Exit};
+use super::output::shell_quoted;
 use super::terminal::Terminal;
 use super::version::VERSION;
 
@@ -91,8 +92,8 @@ async fn form_fleet(hosts: &[Host], terminal: &mut Terminal) -> Result<(), CliEr
             // Not as an argument: all users of the host see those.
             let script = format!(
                 "LONGSHORE_JOIN_TOKEN={} longshore join --service {}",
-                quoted(&token),
-                quoted(&address)
+                shell_quoted(&token),
+                shell_quoted(&address)
             );
             as_root(&host.target, &script).await?;
             terminal.report(&format!("{}: joined\n", host.target));
@@ -107,11 +108,6 @@ fn invitation(created: &str) -> Option<(String, String)> {
     let created: serde_json::Value = serde_json::from_str(created).ok()?;
     let address = created["join_command"].as_str()?.rsplit(' ').next()?;
     Some((created["token"].as_str()?.to_owned(), address.to_owned()))
-}
-
-/// A word for a shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Installs this binary on a host, unless it has this version.
@@ -150,7 +146,7 @@ fn install_script(upload: &str, options: &str) -> String {
     let files = FILES
         .map(|(name, text)| format!("cat >\"$folder/{name}\" <<'END_OF_FILE'\n{text}END_OF_FILE\n"))
         .concat();
-    let upload = quoted(upload);
+    let upload = shell_quoted(upload);
     format!(
         r#"set -e
 folder="$(mktemp -d)"
@@ -194,7 +190,7 @@ mod tests {
 
     #[test]
     fn words_are_quoted_for_the_remote_shell() {
-        assert_eq!(quoted("a'b; c"), r"'a'\''b; c'");
+        assert_eq!(shell_quoted("a'b; c"), r"'a'\''b; c'");
     }
 
     /// Installs a program below `root`. `commands` stand in for those of the host.

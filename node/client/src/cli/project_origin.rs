@@ -11,42 +11,52 @@ use super::error::{CliError, Exit};
 use super::output::printable;
 use super::project_lookup::last_known;
 
-/// Tells projects of the same name apart.
+/// `HOST:PATH` of a local folder. It tells projects of the same name apart.
 pub(super) fn origin(folder: &Path) -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{host}:{}", folder.canonicalize().as_deref().unwrap_or(folder).display())
 }
 
-/// `None`: the folder is in no Git checkout, or `git` is missing.
+/// The repository and the commit that a folder has checked out. `None`: the folder is in no Git
+/// checkout, or `git` is missing.
 pub(super) fn checkout(folder: &Path) -> Option<GitCheckout> {
-    folder.ancestors().find(|above| above.join(".git").exists())?;
-    let git = |arguments: &[&str]| {
-        let ended = Command::new("git")
-            .args(["--no-optional-locks", "-C"])
-            .arg(folder)
-            .args(arguments)
-            .output()
-            .ok()?;
-        ended.status.success().then(|| String::from_utf8_lossy(&ended.stdout).trim().to_owned())
-    };
-    let (commit, path) = (git(&["rev-parse", "HEAD"])?, git(&["rev-parse", "--show-prefix"])?);
-    let is_changed = !git(&["status", "--porcelain", "--untracked-files=no", "."])?.is_empty();
-    let repository = git(&["remote", "get-url", "origin"])
-        .map(|url| format!("{}#{}", remote_name(&url), path.trim_end_matches('/')));
-    Some(GitCheckout { repository, commit: commit + if is_changed { "+" } else { "" } })
+    if !folder.ancestors().any(|above| above.join(".git").exists()) {
+        return None;
+    }
+
+    let mut commit = git(folder, &["rev-parse", "HEAD"])?;
+    let subfolder = git(folder, &["rev-parse", "--show-prefix"])?;
+    let changes = git(folder, &["status", "--porcelain", "--untracked-files=no", "."])?;
+    if !changes.is_empty() {
+        commit.push('+');
+    }
+
+    let url = git(folder, &["remote", "get-url", "origin"]);
+    let repository = url.map(|url| format!("{}#{}", remote_name(&url), subfolder.trim_end_matches('/')));
+    Some(GitCheckout { repository, commit })
 }
 
-/// On a shared fleet, two folders named `app` are rarely the same application.
+/// The output of a Git command in `folder`, or `None` if it fails.
+fn git(folder: &Path, arguments: &[&str]) -> Option<String> {
+    let mut command = Command::new("git");
+    command.args(["--no-optional-locks", "-C"]).arg(folder).args(arguments);
+    let ended = command.output().ok()?;
+    ended.status.success().then(|| String::from_utf8_lossy(&ended.stdout).trim().to_owned())
+}
+
+/// Fails if the project was deployed from another folder. On a shared fleet, two folders named
+/// `app` are rarely the same application.
 pub(super) fn check_origin(known: &ProjectView, folder: &Path) -> Result<(), CliError> {
     // Without a majority, a node may know only the containers.
     let is_unknown = known.services.is_empty() || known.stale && known.origin.is_empty();
     if is_unknown { Ok(()) } else { check_origin_of_data(known, folder) }
 }
 
-/// The same for a command that concerns its data, which a removed project still has.
+/// Like [`check_origin`], for a command that concerns the data, which a removed project still has.
+/// Another clone of the same repository counts as the same origin.
 pub(super) fn check_origin_of_data(known: &ProjectView, folder: &Path) -> Result<(), CliError> {
     let origin = origin(folder);
-    let is_clone = || checkout(folder).is_some_and(|it| it.repository == known.repository);
+    let is_clone = || checkout(folder).is_some_and(|local| local.repository == known.repository);
     if known.origin == origin || known.repository.is_some() && is_clone() {
         return Ok(());
     }
@@ -55,7 +65,8 @@ pub(super) fn check_origin_of_data(known: &ProjectView, folder: &Path) -> Result
         .hint(format!("if you mean it, name it in the command: {}", known.name)))
 }
 
-/// Refuses a project that only shares its name with a folder. Other errors are the command's to report.
+/// Checks a project that the user has not named, but that the working folder implies. Fails if the
+/// two only share their name. The command itself reports any other error.
 pub(super) async fn check_implied(client: &Client, name: &str, folder: &Path) -> Result<(), CliError> {
     match last_known(client, name).await {
         Ok(known) => check_origin(&known, folder),

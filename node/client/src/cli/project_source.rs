@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use longshore_api::types::ProjectView;
-use longshore_compose::Input;
+use longshore_compose::{Input, Project};
 
 use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
@@ -38,13 +38,15 @@ impl SourceArgs {
         self.project_directory = later.project_directory.take().or(self.project_directory.take());
     }
 
+    /// What the compose loader needs to find and read the files. With `-f -`, it reads standard
+    /// input.
     pub(super) fn input(&self, terminal: &mut Terminal) -> Result<Input, CliError> {
-        let stdin = match self.files.iter().any(|file| file.as_os_str() == "-") {
-            true => longshore_compose::read_bounded(&mut terminal.stdin).map_err(|error| {
+        let mut stdin = Vec::new();
+        if self.files.iter().any(|file| file.as_os_str() == "-") {
+            stdin = longshore_compose::read_bounded(&mut terminal.stdin).map_err(|error| {
                 CliError::new(Exit::Usage, format!("cannot read standard input: {error}"))
-            })?,
-            false => Vec::new(),
-        };
+            })?;
+        }
         Ok(Input {
             files: self.files.clone(),
             stdin,
@@ -65,22 +67,19 @@ impl SourceArgs {
     }
 }
 
-/// The same for files that were read already.
+/// The name and the folder of the project whose files `input` names.
 pub(super) fn locate(input: &Input) -> Result<(String, PathBuf), CliError> {
     longshore_compose::locate(input).map_err(|error| {
         CliError::new(Exit::Usage, error.to_string()).hint("or name a project; `longshore ls` lists them")
     })
 }
 
-/// For a command that needs a container of the service.
+/// Fails if the fleet's cache stands in for the service, since the service has no container then.
 pub(super) fn refuse_a_cache(project: &ProjectView, name: &str) -> Result<(), CliError> {
-    match project.services.iter().find(|it| it.name == name).and_then(|it| it.cache.as_ref()) {
-        Some(namespace) => {
-            Err(CliError::new(Exit::Failed, format!("{name} is a cache, and has no container"))
-                .hint(format!("longshore cache ns inspect {namespace}")))
-        }
-        None => Ok(()),
-    }
+    let service = project.services.iter().find(|service| service.name == name);
+    let Some(namespace) = service.and_then(|service| service.cache.as_ref()) else { return Ok(()) };
+    Err(CliError::new(Exit::Failed, format!("{name} is a cache, and has no container"))
+        .hint(format!("longshore cache ns inspect {namespace}")))
 }
 
 /// The name and the folder of the project whose compose file is in the working folder, or above it.
@@ -88,10 +87,18 @@ pub(super) fn own_project(terminal: &mut Terminal) -> Option<(String, PathBuf)> 
     SourceArgs::default().locate(terminal).ok()
 }
 
-/// The project of the working folder with that folder, if the fleet has one of its name.
-pub(super) async fn of_folder(cli: &mut CliContext<'_>) -> Option<(ProjectView, PathBuf)> {
+/// A project of the fleet, and the local folder that has the same project name.
+pub(super) struct FolderProject {
+    pub(super) view: ProjectView,
+    pub(super) folder: PathBuf,
+}
+
+/// The project of the working folder, if the fleet has one of its name. It may have been deployed
+/// from elsewhere: see [`check_origin`].
+pub(super) async fn of_folder(cli: &mut CliContext<'_>) -> Option<FolderProject> {
     let (name, folder) = own_project(cli.terminal)?;
-    Some((last_known(cli, &name).await.ok()?, folder))
+    let view = last_known(&cli.client, &name).await.ok()?;
+    Some(FolderProject { view, folder })
 }
 
 /// The project with this name, or else that of the working folder.
@@ -105,41 +112,57 @@ pub(super) async fn project_or_own(
     let unnamed = CliError::new(Exit::Usage, "this folder has no compose file that can be read")
         .hint("name a project; `longshore ls` lists them");
     let (name, folder) = SourceArgs::default().locate(cli.terminal).map_err(|_| unnamed)?;
-    check_origin(&cli.client.inspect_project(&name).await?, &folder).map(|()| name)
+    check_origin(&cli.client.inspect_project(&name).await?, &folder)?;
+    Ok(name)
 }
 
-/// Takes the project from `[PROJECT] [SERVICE]...`. Without one, the services are this folder's.
+/// Returns the project of `[PROJECT] [SERVICE]...`, and leaves only the services in `words`.
+/// Without a project, the services are those of the working folder.
 pub(super) async fn take_project(
     cli: &mut CliContext<'_>,
     words: &mut Vec<String>,
 ) -> Result<String, CliError> {
     let Some(first) = words.first() else { return project_or_own(cli, None).await };
-    // A service often has the name of its project.
-    let is_project =
-        |own: &ProjectView| own.name == *first && words.get(1).is_some_and(|it| has_service(own, it));
-    match of_folder(cli).await.filter(|(own, _)| has_service(own, first) && !is_project(own)) {
-        Some((own, folder)) => check_origin(&own, &folder).map(|()| own.name),
-        None => Ok(words.remove(0)),
+
+    if let Some(FolderProject { view, folder }) = of_folder(cli).await {
+        // A service often has the name of its project. If a service follows, the word is the
+        // project.
+        let is_project = view.name == *first && words.get(1).is_some_and(|second| has_service(&view, second));
+        if has_service(&view, first) && !is_project {
+            check_origin(&view, &folder)?;
+            return Ok(view.name);
+        }
     }
+    Ok(words.remove(0))
 }
 
-/// Most subcommands need no compose file, so a missing or invalid one is no error here.
+/// Whether the compose file has this service, even if the command or the profiles leave it out.
+pub(super) fn is_in_file(project: &Project, service: &str) -> bool {
+    project.services.contains_key(service) || project.others.contains(service)
+}
+
+/// Whether the working folder's compose file has this service. Most commands need no compose file,
+/// so a missing or invalid one is no error here.
 pub(super) fn folder_has_service(name: &str, terminal: &mut Terminal) -> bool {
     let Ok(input) = SourceArgs::default().input(terminal) else { return false };
-    longshore_compose::load(&input)
-        .is_ok_and(|project| project.services.contains_key(name) || project.others.contains(name))
+    longshore_compose::load(&input).is_ok_and(|project| is_in_file(&project, name))
 }
 
-/// This folder's project, if all names are its services, and none is a container.
+/// This folder's project, if all names are its services, and none is the name of another container.
 pub(super) async fn own_services(cli: &mut CliContext<'_>, names: &[String]) -> Option<ProjectView> {
-    let (own, _) = of_folder(cli).await?;
+    let own = of_folder(cli).await?.view;
     if names.is_empty() || !names.iter().all(|name| has_service(&own, name)) {
         return None;
     }
-    let listed = cli.client.list_containers(None).await.ok()?.containers;
-    let mut others = listed.iter().filter(|listed| {
-        own.services.iter().flat_map(|service| &service.containers).all(|it| it.name != listed.name)
-    });
-    let is_taken = others.any(|other| names.iter().any(|name| other.name.split('.').next() == Some(name)));
-    (!is_taken).then_some(own)
+
+    for listed in cli.client.list_containers(None).await.ok()?.containers {
+        let mut own_containers = own.services.iter().flat_map(|service| &service.containers);
+        let is_own = own_containers.any(|container| container.name == listed.name);
+        // The name `web` also means the containers `web.1` and `web.2`.
+        let is_named = names.iter().any(|name| listed.name.split('.').next() == Some(name));
+        if is_named && !is_own {
+            return None;
+        }
+    }
+    Some(own)
 }

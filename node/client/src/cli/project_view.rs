@@ -1,6 +1,6 @@
 //! Projects, their changes and their containers as text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::Color;
 use longshore_core::Runtime;
@@ -9,7 +9,10 @@ use super::images::shortened;
 use super::output::{self, NONE, Text, printable};
 use longshore_api::types::*;
 
-/// Shortens the digests of local builds. One that the user has written stays as it is.
+/// Most hosts that the row of a service names. More are only counted.
+const HOSTS_NAMED_MAX: usize = 5;
+
+/// Shortens the digests of local builds. A digest that the user has written stays as it is.
 fn brief(text: &str) -> String {
     let mark = format!(":{LOCAL_BUILD_TAG}@");
     let words =
@@ -17,13 +20,20 @@ fn brief(text: &str) -> String {
     Vec::from_iter(words).join(" ")
 }
 
+/// Such as `5m ago`.
+fn age(unix_ms: u64) -> String {
+    output::ago(Runtime::unix_time_ms().saturating_sub(unix_ms))
+}
+
+/// A cell of a table, with a placeholder for an empty text.
 pub(super) fn or_none(text: String) -> Text {
     if text.is_empty() { NONE.into() } else { printable(&text).into() }
 }
 
+/// The table of what a deploy does to each service.
 pub(super) fn changes(view: &DeployView, colour: bool) -> String {
-    let row = |it: &ServiceChangeView| {
-        let (word, color) = match it.change {
+    let row = |change: &ServiceChangeView| {
+        let (word, color) = match change.change {
             ServiceChange::Added => ("add", Some(Color::Green)),
             ServiceChange::Updated => ("update", Some(Color::Yellow)),
             ServiceChange::Adjusted => ("adjust", Some(Color::Yellow)),
@@ -32,43 +42,49 @@ pub(super) fn changes(view: &DeployView, colour: bool) -> String {
             ServiceChange::Kept => ("keep", None),
         };
         vec![
-            it.service.as_str().into(),
+            change.service.as_str().into(),
             Text(word.to_owned(), color),
-            Vec::from_iter(it.details.iter().map(|text| brief(text))).join(", ").into(),
+            Vec::from_iter(change.details.iter().map(|text| brief(text))).join(", ").into(),
         ]
     };
     output::table(&["SERVICE", "CHANGE", ""], view.changes.iter().map(row).collect(), colour)
 }
 
-pub(super) fn not_waited(view: &DeployView, is_dry: bool) -> String {
-    let DeployView { project, revision, .. } = view;
-    match is_dry {
-        true => format!("dry run: {project} was not changed\n"),
-        false => format!("deploy {revision} of {project} has begun; see `longshore ls {project}`\n"),
-    }
+/// Whether all services that the user has not stopped are ready, and all ports are served.
+fn is_whole(view: &ProjectView) -> bool {
+    let are_ready = view.services.iter().all(|service| service.stopped || service.ready >= service.wanted);
+    are_ready && view.unserved_ports.is_empty()
 }
 
-/// A project is only as well as its containers are now, however its last deploy has ended.
-pub(super) fn state(view: &ProjectView) -> Text {
-    let is_stopped = view.services.iter().any(|it| it.stopped);
-    let some_run = view
-        .services
-        .iter()
-        .filter(|it| !it.stopped)
-        .flat_map(|it| &it.containers)
-        .any(|it| it.state != "completed");
-    let is_whole =
-        view.services.iter().all(|it| it.stopped || it.ready >= it.wanted) && view.unserved_ports.is_empty();
-    let serves = |service: &ServiceView| {
-        service.containers.iter().any(|it| ["running", "healthy", "unhealthy"].contains(&it.state.as_str()))
+/// Whether containers are missing, and no other container runs.
+fn is_down(view: &ProjectView) -> bool {
+    let lacks_containers =
+        view.services.iter().any(|service| !service.stopped && service.ready < service.wanted);
+    let mut containers = view.services.iter().flat_map(|service| &service.containers);
+    let runs = |container: &ServiceContainerView| {
+        ["running", "healthy", "unhealthy"].contains(&container.state.as_str())
     };
-    let is_down = view.services.iter().any(|it| !it.stopped && it.ready < it.wanted)
-        && !view.services.iter().any(serves);
+    lacks_containers && !containers.any(runs)
+}
+
+fn has_unfinished_containers(service: &ServiceView) -> bool {
+    service.containers.iter().any(|container| container.state != "completed")
+}
+
+/// The state of a project in a word or two. A project is only as well as its containers are now,
+/// however its last deploy has ended.
+pub(super) fn state(view: &ProjectView) -> Text {
+    let some_are_stopped = view.services.iter().any(|service| service.stopped);
+    let some_run = view.services.iter().any(|service| !service.stopped && has_unfinished_containers(service));
+    let is_whole = is_whole(view);
+    let is_down = is_down(view);
+
     let (word, color) = match view.state {
         _ if view.stale && view.revision == 0 => ("unknown", Color::Yellow),
         ProjectState::Deploying => ("deploying", Color::Yellow),
         ProjectState::RollingBack => ("rolling back", Color::Yellow),
-        _ if is_stopped && is_whole => (if some_run { "partly stopped" } else { "stopped" }, Color::DarkGrey),
+        _ if some_are_stopped && is_whole && some_run => ("partly stopped", Color::DarkGrey),
+        _ if some_are_stopped && is_whole => ("stopped", Color::DarkGrey),
         ProjectState::Removed if view.revision == 0 => ("not deployed", Color::Yellow),
         ProjectState::Deployed | ProjectState::Incomplete if is_whole => ("running", Color::Green),
         ProjectState::Deployed if is_down => ("down", Color::Red),
@@ -83,107 +99,137 @@ pub(super) fn state(view: &ProjectView) -> Text {
     Text(word.to_owned(), Some(color))
 }
 
-fn data(view: &ProjectView) -> String {
+fn data_places(view: &ProjectView) -> String {
     view.data.iter().map(|(what, node)| format!("{what} on {node}")).collect::<Vec<_>>().join(", ")
 }
 
 /// Where the relative paths, the anonymous volumes and the routes of a project are, a line for
 /// each.
 pub(super) fn whereabouts(view: &ProjectView) -> String {
-    let line = |store: &StoreView| {
-        let StoreView { mount, node, location, .. } = store;
-        let place = if location.is_empty() { node.clone() } else { format!("{node}:{location}") };
-        let text = match (store.is_volume, store.is_data, store.in_place) {
-            (true, ..) => format!(
-                "{mount} of {} has data, in the volume {location} on {node}; if it is disposable, give the service \
-                 `x-longshore: {{scratch: [{mount}]}}`",
-                store.writers.join(", ")
-            ),
-            (_, true, true) if mount.starts_with('/') => format!("recovery points have {mount} of {node}"),
-            (_, true, true) => {
-                format!("{mount} has data, in place at {place}; if only you change it, mount it with :ro")
-            }
-            (_, true, false) => format!("{mount} has data, at {place}"),
-            (_, false, true) => format!("{mount} is used in place, at {place}"),
-            (_, false, false) => format!("{mount} is a copy, at {place}"),
-        };
-        printable(&text) + "\n"
-    };
-    let urls =
-        view.services.iter().flat_map(|it| it.urls.iter().map(|url| format!("{} is at {url}\n", it.name)));
-    view.stores.iter().map(line).chain(urls).collect()
+    let mut text = String::new();
+    for store in &view.stores {
+        text += &format!("{}\n", printable(&describe_store(store)));
+    }
+    for service in &view.services {
+        for url in &service.urls {
+            text += &format!("{} is at {url}\n", service.name);
+        }
+    }
+    text
+}
+
+/// Says where a relative path or an anonymous volume is, and whether it counts as data.
+fn describe_store(store: &StoreView) -> String {
+    let StoreView { mount, node, location, .. } = store;
+    let place = if location.is_empty() { node.clone() } else { format!("{node}:{location}") };
+
+    if store.is_volume {
+        format!(
+            "{mount} of {} has data, in the volume {location} on {node}; if it is disposable, give the service \
+             `x-longshore: {{scratch: [{mount}]}}`",
+            store.writers.join(", ")
+        )
+    } else if store.is_data && store.in_place && mount.starts_with('/') {
+        format!("recovery points have {mount} of {node}")
+    } else if store.is_data && store.in_place {
+        format!("{mount} has data, in place at {place}; if only you change it, mount it with :ro")
+    } else if store.is_data {
+        format!("{mount} has data, at {place}")
+    } else if store.in_place {
+        format!("{mount} is used in place, at {place}")
+    } else {
+        format!("{mount} is a copy, at {place}")
+    }
 }
 
 pub(super) fn warnings(view: &ProjectView) -> String {
     view.problems.iter().map(|problem| format!("warning: {}\n", printable(problem))).collect()
 }
 
+/// The table of services, with the number of their ready containers.
 pub(super) fn readiness(view: &ProjectView, colour: bool) -> String {
-    let row = |it: &ServiceView| {
-        let nodes: std::collections::BTreeSet<&str> =
-            it.containers.iter().map(|it| it.node.as_str()).collect();
-        let hosts =
-            if nodes.len() > 5 { format!("{} hosts", nodes.len()) } else { Vec::from_iter(nodes).join(", ") };
-        let ready =
-            if it.cache.is_some() { "cache".to_owned() } else { format!("{}/{}", it.ready, it.wanted) };
-        let ready = Text(ready, (it.ready < it.wanted).then_some(Color::Red));
-        vec![
-            it.name.as_str().into(),
-            if it.stopped { "stopped".into() } else { ready },
-            or_none(hosts),
-            or_none(it.ports.join(", ")),
-            brief(&it.image).into(),
-        ]
+    let rows = view.services.iter().map(readiness_row).collect();
+    output::table(&["SERVICE", "READY", "ON", "PORTS", "IMAGE"], rows, colour)
+}
+
+fn readiness_row(service: &ServiceView) -> Vec<Text> {
+    let nodes = BTreeSet::from_iter(service.containers.iter().map(|container| container.node.as_str()));
+    let hosts = if nodes.len() > HOSTS_NAMED_MAX {
+        format!("{} hosts", nodes.len())
+    } else {
+        Vec::from_iter(nodes).join(", ")
     };
-    output::table(
-        &["SERVICE", "READY", "ON", "PORTS", "IMAGE"],
-        view.services.iter().map(row).collect(),
-        colour,
-    )
+
+    let color = (service.ready < service.wanted).then_some(Color::Red);
+    let ready = if service.stopped {
+        "stopped".into()
+    } else if service.cache.is_some() {
+        Text("cache".to_owned(), color)
+    } else {
+        Text(format!("{}/{}", service.ready, service.wanted), color)
+    };
+
+    vec![
+        service.name.as_str().into(),
+        ready,
+        or_none(hosts),
+        or_none(service.ports.join(", ")),
+        brief(&service.image).into(),
+    ]
 }
 
 /// The result of a deploy.
 pub(super) fn services(view: &ProjectView, colour: bool) -> String {
-    let table = readiness(view, colour);
-    let end = format!("deploy {} of {} is done\n", view.revision, view.name);
-    table
-        + &whereabouts(view)
-        + &warnings(view)
-        + if view.state == ProjectState::Deployed { &end } else { "" }
+    let mut text = readiness(view, colour) + &whereabouts(view) + &warnings(view);
+    if view.state == ProjectState::Deployed {
+        text += &format!("deploy {} of {} is done\n", view.revision, view.name);
+    }
+    text
 }
 
 /// What a project waits for, and why its last deploy has failed.
 fn remarks(view: &ProjectView) -> String {
-    let waits = view
-        .services
-        .iter()
-        .chain(&view.jobs)
-        .filter_map(|it| Some(format!("{} {}", it.name, it.waiting.as_ref()?)));
-    let verb = if view.state == ProjectState::Deployed { "lacks an optional service" } else { "failed" };
-    let failure = view.failure.iter().map(|it| format!("deploy {} {verb}: {}", view.revision, it.why));
-    let data = (view.state == ProjectState::Removed && view.revision > 0)
-        .then(|| format!("its data stays: {}", data(view)));
-    let all = waits.chain(failure).chain(view.problems.iter().cloned()).chain(data);
-    all.map(|remark| format!("{}: {}\n", view.name, printable(&remark))).collect()
+    let mut remarks = Vec::new();
+    for service in view.services.iter().chain(&view.jobs) {
+        if let Some(waiting) = &service.waiting {
+            remarks.push(format!("{} {waiting}", service.name));
+        }
+    }
+    if let Some(failure) = &view.failure {
+        let verb = if view.state == ProjectState::Deployed { "lacks an optional service" } else { "failed" };
+        remarks.push(format!("deploy {} {verb}: {}", view.revision, failure.why));
+    }
+    remarks.extend_from_slice(&view.problems);
+    if view.state == ProjectState::Removed && view.revision > 0 {
+        remarks.push(format!("its data stays: {}", data_places(view)));
+    }
+
+    remarks.iter().map(|remark| format!("{}: {}\n", view.name, printable(remark))).collect()
 }
 
 /// Such as `3/4`. Services that have completed do not count.
 pub(super) fn ready_containers(view: &ProjectView) -> String {
-    let has_work =
-        |it: &&ServiceView| it.ready < it.wanted || it.containers.iter().any(|it| it.state != "completed");
-    let sum = |of: fn(&ServiceView) -> u32| view.services.iter().filter(has_work).map(of).sum::<u32>();
-    format!("{}/{}", sum(|it| it.ready.min(it.wanted)), sum(|it| it.wanted))
+    let mut ready = 0;
+    let mut wanted = 0;
+    for service in &view.services {
+        if service.ready < service.wanted || has_unfinished_containers(service) {
+            ready += service.ready.min(service.wanted);
+            wanted += service.wanted;
+        }
+    }
+    format!("{ready}/{wanted}")
 }
 
 pub(super) fn published_ports(view: &ProjectView) -> Text {
-    let ports = view.services.iter().flat_map(|it| &it.ports).filter_map(|it| it.split("->").next());
+    let ports =
+        view.services.iter().flat_map(|service| &service.ports).filter_map(|port| port.split("->").next());
     or_none(Vec::from_iter(ports).join(", "))
 }
 
-/// `losses`: by project, what the death of its host would do.
+/// The table of `longshore ls`. `losses`: by project, what the death of its host would do.
 pub(super) fn projects(views: &[ProjectView], losses: &BTreeMap<String, String>, colour: bool) -> String {
     let row = |view: &ProjectView| {
-        let known = |text: String| or_none(if view.revision == 0 { String::new() } else { text });
+        let if_deployed = |text: String| or_none(if view.revision == 0 { String::new() } else { text });
         let pinned = if view.data.is_empty() { "" } else { " (pinned)" };
         vec![
             view.name.as_str().into(),
@@ -191,8 +237,8 @@ pub(super) fn projects(views: &[ProjectView], losses: &BTreeMap<String, String>,
             ready_containers(view).into(),
             or_none(view.host.as_ref().map(|host| format!("{host}{pinned}")).unwrap_or_default()),
             published_ports(view),
-            known(view.revision.to_string()),
-            known(output::ago(Runtime::unix_time_ms().saturating_sub(view.deployed_at_ms))),
+            if_deployed(view.revision.to_string()),
+            if_deployed(age(view.deployed_at_ms)),
             or_none(losses.get(&view.name).cloned().unwrap_or_default()),
         ]
     };
@@ -201,63 +247,47 @@ pub(super) fn projects(views: &[ProjectView], losses: &BTreeMap<String, String>,
         + &views.iter().map(remarks).collect::<String>()
 }
 
+/// The page of `longshore ls PROJECT`: facts about the project, and then its containers.
 pub(super) fn containers(view: &ProjectView, colour: bool) -> String {
-    let fields = [
-        ("State", state(view).0),
-        (
-            "Deploy",
-            format!(
-                "{}, at {} from {}",
-                view.revision,
-                output::time(view.deployed_at_ms),
-                printable(&view.origin)
-            ),
-        ),
-        ("Host", or_none(view.host.clone().unwrap_or_default()).0),
-        ("Standby", or_none(view.standby.clone().unwrap_or_default()).0),
-        ("Data", or_none(data(view)).0),
+    let plain = |Text(text, _color): Text| text;
+    let deployed_at = output::time(view.deployed_at_ms);
+    let mut fields = vec![
+        ("State", plain(state(view))),
+        ("Deploy", format!("{}, at {deployed_at} from {}", view.revision, printable(&view.origin))),
+        ("Host", plain(or_none(view.host.clone().unwrap_or_default()))),
+        ("Standby", plain(or_none(view.standby.clone().unwrap_or_default()))),
+        ("Data", plain(or_none(data_places(view)))),
     ];
-    let caches = view
-        .services
-        .iter()
-        .filter_map(|it| Some(("Cache", format!("{}, in the namespace {}", it.name, it.cache.as_ref()?))));
-    let fields = Vec::from_iter(fields.into_iter().chain(caches));
-    format!(
-        "{}\n{}{}{}",
-        output::fields(&fields),
-        container_table(view, colour),
-        whereabouts(view),
-        remarks(view)
-    )
+    for service in &view.services {
+        if let Some(namespace) = &service.cache {
+            fields.push(("Cache", format!("{}, in the namespace {namespace}", service.name)));
+        }
+    }
+
+    output::fields(&fields) + "\n" + &container_table(view, colour) + &whereabouts(view) + &remarks(view)
 }
 
 pub(super) fn container_table(view: &ProjectView, colour: bool) -> String {
-    let rows = view.services.iter().flat_map(|service| {
-        service.containers.iter().map(|it| {
-            let image = if it.current { &brief(&service.image) } else { "another version" };
-            let age = it
-                .created_at_ms
-                .map(|ms| output::ago(Runtime::unix_time_ms().saturating_sub(ms)))
-                .unwrap_or_default();
-            let [restarts, exit] = [it.restarts.map(i64::from), it.exit_code]
-                .map(|it| it.map(|it| it.to_string()).unwrap_or_default());
-            let texts = [
-                &service.name,
-                &it.name,
-                &it.node,
-                &it.state,
-                &age,
-                &restarts,
-                &exit,
-                image,
-                &service.ports.join(", "),
-            ];
-            texts.map(|text| or_none(text.to_owned())).to_vec()
-        })
-    });
-    output::table(
-        &["SERVICE", "CONTAINER", "ON", "STATE", "CREATED", "RESTARTS", "EXIT", "IMAGE", "PORTS"],
-        rows.collect(),
-        colour,
-    )
+    let mut rows = Vec::new();
+    for service in &view.services {
+        rows.extend(service.containers.iter().map(|container| container_row(service, container)));
+    }
+    let head = ["SERVICE", "CONTAINER", "ON", "STATE", "CREATED", "RESTARTS", "EXIT", "IMAGE", "PORTS"];
+    output::table(&head, rows, colour)
+}
+
+fn container_row(service: &ServiceView, container: &ServiceContainerView) -> Vec<Text> {
+    let image = if container.current { brief(&service.image) } else { "another version".to_owned() };
+    let cells = [
+        service.name.clone(),
+        container.name.clone(),
+        container.node.clone(),
+        container.state.clone(),
+        container.created_at_ms.map(age).unwrap_or_default(),
+        container.restarts.map(|count| count.to_string()).unwrap_or_default(),
+        container.exit_code.map(|code| code.to_string()).unwrap_or_default(),
+        image,
+        service.ports.join(", "),
+    ];
+    cells.map(or_none).to_vec()
 }

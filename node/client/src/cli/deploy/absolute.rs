@@ -8,20 +8,23 @@ use longshore_api::types::DeployFolder;
 use longshore_compose::Project;
 use longshore_model::container::absolute_folder;
 
-/// Those that are in no other one.
-fn tops(project: &Project) -> BTreeSet<&String> {
+/// The absolute paths with a backup, but for those that are inside another one.
+fn outermost_paths(project: &Project) -> BTreeSet<&String> {
     let saved = || project.services.values().flat_map(|service| &service.saved);
-    saved().filter(|path| !saved().any(|top| top != *path && Path::new(path).starts_with(top))).collect()
+    let is_nested = |path: &String| saved().any(|outer| outer != path && Path::new(path).starts_with(outer));
+    saved().filter(|path| !is_nested(path)).collect()
 }
 
-/// The path among folders of a mount within one of them. A restore must change all such mounts.
+/// If a mount of the host's `path` is within a path with a backup, returns it in the form of
+/// [`DeployFolder::path`]. A restore must change all such mounts.
 pub(super) fn path_of(project: &Project, path: &str) -> Option<String> {
-    let top = tops(project).into_iter().find(|top| Path::new(path).starts_with(top))?;
+    let top = outermost_paths(project).into_iter().find(|top| Path::new(path).starts_with(top))?;
     Some(absolute_folder(top) + &path[top.len()..])
 }
 
+/// The paths with a backup, as folders of a deploy. Nothing of them is sent.
 pub(super) fn folders(project: &Project) -> impl Iterator<Item = DeployFolder> {
-    tops(project).into_iter().map(|path| DeployFolder {
+    outermost_paths(project).into_iter().map(|path| DeployFolder {
         path: absolute_folder(path),
         local: path.clone(),
         is_file: false,

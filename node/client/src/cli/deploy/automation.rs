@@ -5,7 +5,8 @@ use longshore_api::types::*;
 
 use super::daily::ProjectArgs;
 use super::follow::activity_again;
-use super::{conclude, history};
+use super::history;
+use super::up::{AfterSubmit, conclude};
 use crate::cli::args::{Format, FormatArgs};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
@@ -13,6 +14,8 @@ use crate::cli::output::{self, printable};
 use crate::cli::project_lookup::find;
 use crate::cli::project_source::take_project;
 use crate::cli::project_view::or_none;
+
+const NOTHING_NEW: &str = "there is nothing new to deploy\n";
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct UpdateArgs {
@@ -55,50 +58,58 @@ pub(in crate::cli) struct FollowArgs {
     format: FormatArgs,
 }
 
-fn images(all: &[ImageStatusView], colour: bool) -> String {
+/// The table of each service's image, and of the newer one that its registry has.
+fn image_table(statuses: &[ImageStatusView], colour: bool) -> String {
     let short = |digest: &String| format!("{:.12}", digest.trim_start_matches("sha256:"));
-    let row = |it: &ImageStatusView| {
-        let newer = it.newer.as_ref().map(short).or(it.error.clone());
-        [Some(it.service.clone()), Some(it.image.clone()), it.digest.as_ref().map(short), newer]
-            .map(|text| or_none(text.unwrap_or_default()))
-            .to_vec()
+    let row = |status: &ImageStatusView| {
+        let digest = status.digest.as_ref().map(short).unwrap_or_default();
+        let newer = status.newer.as_ref().map(short).or(status.error.clone()).unwrap_or_default();
+        [status.service.clone(), status.image.clone(), digest, newer].map(or_none).to_vec()
     };
-    output::table(&["SERVICE", "IMAGE", "DIGEST", "NEWER"], all.iter().map(row).collect(), colour)
+    output::table(&["SERVICE", "IMAGE", "DIGEST", "NEWER"], statuses.iter().map(row).collect(), colour)
 }
 
-fn check_answered(all: &[ImageStatusView]) -> Result<(), CliError> {
-    let failed = all.iter().find_map(|it| Some(format!("{}: {}", it.service, it.error.as_ref()?)));
-    failed.map_or(Ok(()), |why| Err(CliError::new(Exit::Partial, printable(&why))))
+/// Fails if the fleet could not look up the image of some service.
+fn check_answered(statuses: &[ImageStatusView]) -> Result<(), CliError> {
+    for status in statuses {
+        if let Some(error) = &status.error {
+            return Err(CliError::new(Exit::Partial, printable(&format!("{}: {error}", status.service))));
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn outdated(cli: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
     let (project, format) = args.resolve(cli).await?;
-    let all = cli.client.project_images(&project).await?;
-    cli.show(format, &all, |all, colour| images(all, colour))?;
-    check_answered(&all)
+    let statuses = cli.client.project_images(&project).await?;
+    cli.show(format, &statuses, |statuses, colour| image_table(statuses, colour))?;
+    check_answered(&statuses)
 }
 
+/// The number of the project's last deploy, or 0 if it has none.
 async fn revision_of(cli: &CliContext<'_>, project: &str) -> Result<u64, CliError> {
     Ok(find(&cli.client, project).await?.map_or(0, |view| view.revision))
 }
 
-/// Waits for the end of the deploy after `before`, if the fleet has begun one.
+/// If the fleet has begun a deploy since the one with the number `before`, waits for its end.
 async fn follow_next(
     cli: &mut CliContext<'_>,
     view: &ActivityView,
     before: u64,
     format: Format,
 ) -> Result<(), CliError> {
-    let Some(next) = view.deploys.last().filter(|it| it.revision > before) else {
-        return cli
-            .show(format, view, |view, _| history::automation(view) + "there is nothing new to deploy\n");
+    let Some(next) = view.deploys.last().filter(|deploy| deploy.revision > before) else {
+        return cli.show(format, view, |view, _| history::automation(view) + NOTHING_NEW);
     };
-    let point = next
-        .point
-        .iter()
-        .map(|id| format!("`longshore point restore {id}` brings back the data from before"));
-    let notes =
-        point.chain(next.commit.iter().map(|commit| format!("deploying the commit {commit:.8}"))).collect();
+
+    let mut notes = Vec::new();
+    if let Some(id) = &next.point {
+        notes.push(format!("`longshore point restore {id}` brings back the data from before"));
+    }
+    if let Some(commit) = &next.commit {
+        notes.push(format!("deploying the commit {commit:.8}"));
+    }
+
     let begun = DeployView {
         project: view.project.clone(),
         revision: next.revision,
@@ -106,73 +117,85 @@ async fn follow_next(
         notes,
         folders: Vec::new(),
     };
-    conclude(cli, &begun, format, (false, false)).await
+    conclude(cli, &begun, format, AfterSubmit::Wait).await
 }
 
 pub(super) async fn update(cli: &mut CliContext<'_>, mut args: UpdateArgs) -> Result<(), CliError> {
     let project = take_project(cli, &mut args.names).await?;
-    let (before, format) = (revision_of(cli, &project).await?, args.format.format);
-    let all = cli
-        .client
-        .update_project(&project, &UpdateRequest { services: args.names, skips_point: args.no_point })
-        .await?;
-    if all.iter().all(|it| it.newer.is_none()) {
-        cli.show(format, &all, |all, colour| images(all, colour) + "there is nothing new to deploy\n")?;
-        return check_answered(&all);
+    let format = args.format.format;
+    let before = revision_of(cli, &project).await?;
+
+    let request = UpdateRequest { services: args.names, skips_point: args.no_point };
+    let statuses = cli.client.update_project(&project, &request).await?;
+    if statuses.iter().all(|status| status.newer.is_none()) {
+        cli.show(format, &statuses, |statuses, colour| image_table(statuses, colour) + NOTHING_NEW)?;
+        return check_answered(&statuses);
     }
-    cli.terminal.report(&images(&all, cli.terminal.stderr_colour));
+    cli.terminal.report(&image_table(&statuses, cli.terminal.stderr_colour));
+
+    // The fleet may take a recovery point before it begins the deploy.
     let view = loop {
         let view = activity_again(cli, &project, "update").await?;
         if !view.updating {
             break view;
         }
     };
-    match &view.update_failure {
-        Some(why) => {
-            Err(CliError::new(Exit::Failed, printable(&format!("{project} was not updated: {why}"))))
-        }
-        None => follow_next(cli, &view, before, format).await.and(check_answered(&all)),
+    if let Some(why) = &view.update_failure {
+        return Err(CliError::new(Exit::Failed, printable(&format!("{project} was not updated: {why}"))));
     }
+    follow_next(cli, &view, before, format).await?;
+    check_answered(&statuses)
 }
 
-/// Waits until the fleet has looked at the repository.
+/// Waits until the fleet has looked at the repository. Fails if it cannot deploy the newest commit.
 async fn until_looked(cli: &mut CliContext<'_>, mut view: ActivityView) -> Result<ActivityView, CliError> {
     while view.git.as_ref().is_some_and(|git| git.looking) {
         if let Some(why) = &view.automation_waits {
-            return Err(CliError::new(
-                Exit::Partial,
-                printable(&format!("automatic deploys of {} wait: {why}", view.project)),
-            ));
+            let message = format!("automatic deploys of {} wait: {why}", view.project);
+            return Err(CliError::new(Exit::Partial, printable(&message)));
         }
         view = activity_again(cli, &view.project, "look at the repository").await?;
     }
-    match view.git.as_ref().and_then(|git| git.error.as_ref()) {
-        Some(why) => Err(CliError::new(
-            Exit::Failed,
-            printable(&format!("{} cannot deploy its newest commit: {why}", view.project)),
-        )),
-        None => Ok(view),
+
+    if let Some(why) = view.git.as_ref().and_then(|git| git.error.as_ref()) {
+        let message = format!("{} cannot deploy its newest commit: {why}", view.project);
+        return Err(CliError::new(Exit::Failed, printable(&message)));
     }
+    Ok(view)
+}
+
+/// The project's name without `--project`: the folder of the first compose file, or the repository.
+fn default_name(url: &str, files: &[String]) -> Option<String> {
+    let folder = files.first().and_then(|file| file.rsplit('/').nth(1));
+    if let Some(name) = folder.and_then(longshore_compose::project_name) {
+        return Some(name);
+    }
+    let repository = longshore_model::projects::remote_name(url);
+    longshore_compose::project_name(repository.rsplit('/').next()?)
 }
 
 pub(super) async fn follow(cli: &mut CliContext<'_>, args: FollowArgs) -> Result<(), CliError> {
     let FollowArgs { url, branch, files, project, profiles, key_secret, env_secret, take_over, format } =
         args;
-    let folder = files.first().and_then(|file| longshore_compose::project_name(file.rsplit('/').nth(1)?));
-    let of_url =
-        || longshore_compose::project_name(longshore_model::projects::remote_name(&url).rsplit('/').next()?);
-    let (overrides_name, project) = (project.is_some(), project.or(folder).or_else(of_url));
-    let project = project.ok_or_else(|| {
-        CliError::new(Exit::Usage, "the URL gives the project no name").hint("pass --project NAME")
-    })?;
-    let (before, followed) = (revision_of(cli, &project).await?, cli.client.project_activity(&project).await);
+    let overrides_name = project.is_some();
+    let Some(project) = project.or_else(|| default_name(&url, &files)) else {
+        return Err(
+            CliError::new(Exit::Usage, "the URL gives the project no name").hint("pass --project NAME")
+        );
+    };
+
+    let before = revision_of(cli, &project).await?;
+    let was_following =
+        cli.client.project_activity(&project).await.is_ok_and(|activity| activity.git.is_some());
     let request =
         FollowRequest { url, branch, files, profiles, overrides_name, key_secret, env_secret, take_over };
     let view = cli.client.follow_source(&project, &request).await?;
     cli.terminal.report("warning: anyone who can push to this branch can run anything on the hosts\n");
+
     match until_looked(cli, view).await {
         Ok(view) => follow_next(cli, &view, before, format.format).await,
-        Err(error) if error.exit == Exit::Failed && !followed.is_ok_and(|it| it.git.is_some()) => {
+        // A first attempt that fails leaves nothing behind.
+        Err(error) if error.exit == Exit::Failed && !was_following => {
             cli.client.unfollow_source(&project).await?;
             Err(error.hint("nothing is followed; correct that, and run this command again"))
         }
@@ -182,14 +205,16 @@ pub(super) async fn follow(cli: &mut CliContext<'_>, args: FollowArgs) -> Result
 
 pub(super) async fn sync(cli: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
     let (project, format) = args.resolve(cli).await?;
-    let (before, view) = (revision_of(cli, &project).await?, cli.client.sync_source(&project).await?);
+    let before = revision_of(cli, &project).await?;
+    let view = cli.client.sync_source(&project).await?;
     let view = until_looked(cli, view).await?;
     follow_next(cli, &view, before, format).await
 }
 
 pub(super) async fn resume(cli: &mut CliContext<'_>, args: ProjectArgs) -> Result<(), CliError> {
     let (project, format) = args.resolve(cli).await?;
-    let (before, view) = (revision_of(cli, &project).await?, cli.client.resume_project(&project).await?);
+    let before = revision_of(cli, &project).await?;
+    let view = cli.client.resume_project(&project).await?;
     let view = until_looked(cli, view).await?;
     follow_next(cli, &view, before, format).await
 }

@@ -13,22 +13,33 @@ use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use longshore_api::types::*;
 
-/// How the loader begins the option for a mount with `type: image`.
+/// The start of a `--mount` value that the compose loader writes for a mount with `type: image`.
 pub(super) const IMAGE_MOUNT: &str = "type=image,source=";
 
+/// Each entry as `NAME=VALUE`.
 pub(super) fn pairs(map: &BTreeMap<String, String>) -> Vec<String> {
     map.iter().map(|(name, value)| format!("{name}={value}")).collect()
 }
 
-/// Plans each build once.
+/// Plans the builds of a project, each only once.
 pub(super) struct Builds<'a> {
     project: &'a Project,
+    /// As with `--build`: images are built even if a registry has them.
     is_forced: bool,
     /// By service: the builds that its image needs, and last its own.
     planned: BTreeMap<&'a str, Vec<ServiceBuild>>,
-    /// The services that are being planned.
+    /// The services that are being planned, each needed by the one before. A repeat is a cycle.
     chain: Vec<&'a str>,
     clones: Clones,
+}
+
+/// What the `additional_contexts` of a build become.
+#[derive(Default)]
+struct AdditionalContexts {
+    /// For each context that is a folder, a build that copies it into an image.
+    builds: Vec<ServiceBuild>,
+    /// By the name of each context: the image that replaces it in the Dockerfile.
+    images: BTreeMap<String, String>,
 }
 
 /// A service with a `build`.
@@ -39,6 +50,7 @@ struct Builder<'a> {
     build: &'a Build,
 }
 
+/// Appends those of the `further` builds that `builds` lacks.
 fn add_new(builds: &mut Vec<ServiceBuild>, further: Vec<ServiceBuild>) {
     for build in further {
         if builds.iter().all(|known| known.name != build.name) {
@@ -47,12 +59,29 @@ fn add_new(builds: &mut Vec<ServiceBuild>, further: Vec<ServiceBuild>) {
     }
 }
 
+/// Whether the service's `pull_policy` lets its image come from a registry.
+pub(super) fn may_pull(service: &compose::Service) -> bool {
+    !service.always_builds && service.options.get("pull").is_none_or(|policy| *policy != ["never"])
+}
+
 impl<'a> Builds<'a> {
-    /// `is_forced`: `--build`.
-    pub(super) fn new(project: &'a Project, is_forced: bool) -> Self {
-        Self { project, is_forced, planned: BTreeMap::new(), chain: Vec::new(), clones: Clones::default() }
+    /// Builds an image only if its files have changed, and no registry has it.
+    pub(super) fn new(project: &'a Project) -> Self {
+        Self {
+            project,
+            is_forced: false,
+            planned: BTreeMap::new(),
+            chain: Vec::new(),
+            clones: Clones::default(),
+        }
     }
 
+    /// Builds all images, as `--build` asks.
+    pub(super) fn forced(project: &'a Project) -> Self {
+        Self { is_forced: true, ..Self::new(project) }
+    }
+
+    /// All services with a `build`, also those that this deploy only needs for their images.
     fn builders(&self) -> impl Iterator<Item = Builder<'a>> + use<'a> {
         let all = BTreeMap::from_iter(self.project.services.iter().chain(&self.project.builders));
         all.into_iter()
@@ -63,10 +92,12 @@ impl<'a> Builds<'a> {
         builder.service.image.clone().unwrap_or_else(|| self.project.usual_image(builder.name))
     }
 
+    /// Whether the service's build produces this image, under any of its names.
     fn makes(&self, builder: Builder<'_>, image: &str) -> bool {
         builder.build.tags.iter().chain([&self.image_of(builder)]).any(|name| is_same_image(name, image))
     }
 
+    /// Adds to `request` the builds of the service's own image, and of the images that it mounts.
     pub(super) async fn add(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -74,45 +105,69 @@ impl<'a> Builds<'a> {
         service: &compose::Service,
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
-        let own = self.builders().find(|it| it.name == request.name);
-        let of_image =
-            || self.builders().find(|it| service.image.as_ref().is_some_and(|image| self.makes(*it, image)));
-        if let Some(builder) = own.or_else(of_image) {
-            let is_pulled = |it: &compose::Service| {
-                !it.always_builds && it.options.get("pull").is_none_or(|policy| *policy != ["never"])
-            };
-            let pull_first = !self.is_forced
-                && builder.service.image.is_some()
-                && is_pulled(builder.service)
-                && is_pulled(service);
-            // A server often has the compose file without the source.
-            if !pull_first || builder.build.repository.is_some() || builder.build.context.exists() {
-                request.earlier_builds = self.plan(cli, packer, builder).await?;
-                request.build = request.earlier_builds.pop().map(|it| ServiceBuild { pull_first, ..it });
-            } else {
-                let folder = builder.build.context.display();
-                packer.note(format!("{folder} does not exist, so the image of {} is pulled", builder.name));
-            }
+        self.add_own_image(cli, packer, service, request).await?;
+        self.add_mounted_images(cli, packer, request).await
+    }
+
+    fn maker_of(&self, image: &str) -> Option<Builder<'a>> {
+        self.builders().find(|builder| self.makes(*builder, image))
+    }
+
+    async fn add_own_image(
+        &mut self,
+        cli: &mut CliContext<'_>,
+        packer: &mut Packer<'_>,
+        service: &compose::Service,
+        request: &mut ServiceRequest,
+    ) -> Result<(), CliError> {
+        // A service without a `build` may run the image that another service builds.
+        let own = self.builders().find(|builder| builder.name == request.name);
+        let Some(builder) = own.or_else(|| self.maker_of(service.image.as_ref()?)) else { return Ok(()) };
+
+        let pull_first = !self.is_forced
+            && builder.service.image.is_some()
+            && may_pull(builder.service)
+            && may_pull(service);
+        // A server often has the compose file without the source.
+        if pull_first && builder.build.repository.is_none() && !builder.build.context.exists() {
+            let folder = builder.build.context.display();
+            packer.note(format!("{folder} does not exist, so the image of {} is pulled", builder.name));
+            return Ok(());
         }
+
+        request.earlier_builds = self.plan(cli, packer, builder).await?;
+        request.build = request.earlier_builds.pop().map(|own| ServiceBuild { pull_first, ..own });
+        Ok(())
+    }
+
+    /// The source of a mount with `type: image` is an image, or a service that builds one.
+    async fn add_mounted_images(
+        &mut self,
+        cli: &mut CliContext<'_>,
+        packer: &mut Packer<'_>,
+        request: &mut ServiceRequest,
+    ) -> Result<(), CliError> {
         for mount in request.container.options.get_mut("mount").into_iter().flatten() {
-            let Some((source, rest)) = mount.strip_prefix(IMAGE_MOUNT).and_then(|it| it.split_once(','))
-            else {
-                continue;
-            };
-            let (mut image, rest) = (source.to_owned(), rest.to_owned());
-            let named = || self.builders().find(|it| it.name == image && it.service.image.is_none());
-            if let Some(builder) = self.builders().find(|it| self.makes(*it, &image)).or_else(named) {
+            let Some(fields) = mount.strip_prefix(IMAGE_MOUNT) else { continue };
+            let Some((source, other_fields)) = fields.split_once(',') else { continue };
+
+            let mut image = source.to_owned();
+            let named_service =
+                || self.builders().find(|builder| builder.name == source && builder.service.image.is_none());
+            if let Some(builder) = self.maker_of(source).or_else(named_service) {
                 add_new(&mut request.earlier_builds, self.plan(cli, packer, builder).await?);
-                if !self.makes(builder, &image) {
+                if !self.makes(builder, source) {
                     image = self.image_of(builder);
                 }
             }
-            *mount = format!("{IMAGE_MOUNT}{image},{rest}");
+
+            *mount = format!("{IMAGE_MOUNT}{image},{other_fields}");
             request.mounted_images.push(image);
         }
         Ok(())
     }
 
+    /// The builds that the service's image needs, in their order. The last one is its own.
     async fn plan(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -128,70 +183,89 @@ impl<'a> Builds<'a> {
             return Err(error.hint("change one `FROM`, or one entry of `additional_contexts`"));
         }
         self.chain.push(builder.name);
-        let (mut all, images) = self.plan_contexts(cli, packer, builder).await?;
+
+        let AdditionalContexts { builds: mut all, images } = self.plan_contexts(cli, packer, builder).await?;
         let build = self.clones.localize(cli, builder.build).await?;
         let mut own = self.request(cli, packer, &build, images).await?;
         own.build.tags = builder.service.image.iter().chain(&builder.build.tags).cloned().collect();
-        (own.name, own.force) =
-            (Some(self.image_of(builder)), self.is_forced || builder.service.always_builds);
+        own.name = Some(self.image_of(builder));
+        own.force = self.is_forced || builder.service.always_builds;
+
+        // A base image that the project makes becomes an earlier build. Only the others stay bases.
         for base in std::mem::take(&mut own.bases) {
             // A build that starts from its own name would otherwise be due again after each run.
-            if self.makes(builder, &base) || all.iter().any(|it| it.name.as_ref() == Some(&base)) {
+            if self.makes(builder, &base) || all.iter().any(|earlier| earlier.name.as_ref() == Some(&base)) {
                 continue;
             }
-            match self.builders().find(|other| self.makes(*other, &base)) {
+            match self.maker_of(&base) {
                 Some(other) => add_new(&mut all, Box::pin(self.plan(cli, packer, other)).await?),
                 None => own.bases.push(base),
             }
         }
-        if !all.is_empty() && std::mem::take(&mut own.build.pull) {
+
+        // No registry has the images of the earlier builds.
+        if !all.is_empty() && own.build.pull {
+            own.build.pull = false;
             let name = builder.name;
             packer
                 .note(format!("`pull` has no effect on the build of {name}: it uses images of the project"));
         }
+
         all.push(own);
         self.chain.pop();
         self.planned.insert(builder.name, all.clone());
         Ok(all)
     }
 
-    /// The builds that make images of further folders, and the image for each further context.
     async fn plan_contexts(
         &self,
         cli: &mut CliContext<'_>,
         packer: &mut Packer<'_>,
         builder: Builder<'a>,
-    ) -> Result<(Vec<ServiceBuild>, BTreeMap<String, String>), CliError> {
-        let (mut builds, mut images) = (Vec::new(), BTreeMap::new());
+    ) -> Result<AdditionalContexts, CliError> {
+        let mut contexts = AdditionalContexts::default();
         for (name, context) in &builder.build.contexts {
             let image = match context {
-                NamedContext::Image(image) => Some(image.clone()),
-                NamedContext::Service(other) => {
-                    self.builders().find(|it| it.name == other).map(|it| self.image_of(it))
+                NamedContext::Image(image) => image.clone(),
+                NamedContext::Service(service) => {
+                    let Some(other) = self.builders().find(|other| other.name == service) else { continue };
+                    self.image_of(other)
                 }
                 NamedContext::Folder(folder) => {
+                    let number = contexts.builds.len() + 1;
+                    let image = format!("{}:context-{number}", self.project.usual_image(builder.name));
                     let build = Build {
                         context: folder.clone(),
                         dockerfile: Dockerfile::Inline("FROM scratch\nCOPY . /\n".to_owned()),
                         platform: builder.build.platform.clone(),
                         ..Build::default()
                     };
-                    let name = Some(format!(
-                        "{}:context-{}",
-                        self.project.usual_image(builder.name),
-                        builds.len() + 1
-                    ));
                     let request = self.request(cli, packer, &build, BTreeMap::new()).await?;
-                    builds.push(ServiceBuild { name: name.clone(), ..request });
-                    name
+                    contexts.builds.push(ServiceBuild { name: Some(image.clone()), ..request });
+                    image
                 }
             };
-            images.extend(image.map(|image| (name.clone(), image)));
+            contexts.images.insert(name.clone(), image);
         }
-        Ok((builds, images))
+        Ok(contexts)
     }
 
-    /// Sends the context. The result has no names, and all images that it reads as its bases.
+    fn read_secrets(&self, build: &Build) -> Result<Vec<SecretValue>, CliError> {
+        let mut secrets = Vec::new();
+        for (id, key) in &build.secrets {
+            let Some(value) = value_of(key, &self.project.secrets[key])? else {
+                return Err(CliError::new(
+                    Exit::Usage,
+                    format!("a build cannot use the external secret {key}"),
+                ));
+            };
+            secrets.push(SecretValue { id: id.clone(), value });
+        }
+        Ok(secrets)
+    }
+
+    /// Sends the build's context, and describes the build. The result has no names yet, and its
+    /// bases are all images that it reads. `images`: see [`AdditionalContexts::images`].
     async fn request(
         &self,
         cli: &mut CliContext<'_>,
@@ -199,15 +273,8 @@ impl<'a> Builds<'a> {
         build: &Build,
         images: BTreeMap<String, String>,
     ) -> Result<ServiceBuild, CliError> {
-        let secret = |(id, key): (&String, &String)| {
-            let external =
-                || CliError::new(Exit::Usage, format!("a build cannot use the external secret {key}"));
-            Ok(SecretValue {
-                id: id.clone(),
-                value: value_of(key, &self.project.secrets[key])?.ok_or_else(external)?,
-            })
-        };
-        let secrets: Vec<SecretValue> = build.secrets.iter().map(secret).collect::<Result<_, CliError>>()?;
+        let secrets = self.read_secrets(build)?;
+
         // Without replacements, services with other arguments share one archive.
         let arguments = if images.is_empty() { BTreeMap::new() } else { build.args.clone() };
         let packed = Packed::Context(
@@ -216,6 +283,7 @@ impl<'a> Builds<'a> {
             Replacements { images, arguments },
         );
         let archive = packer.pack(cli, packed).await?;
+
         let request = BuildRequest {
             dockerfile: archive.dockerfile,
             args: pairs(&build.args),

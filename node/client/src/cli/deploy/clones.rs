@@ -17,36 +17,45 @@ use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::printable;
 
-/// A submodule could otherwise name a repository of this machine.
+/// The protocols that Git may use. With `file`, a submodule could name a repository of this
+/// machine.
 const PROTOCOLS: &str = "git:http:https:ssh";
 
 /// The clones of one command. Dropping it deletes them.
 #[derive(Default)]
-pub(super) struct Clones(BTreeMap<Repository, TemporaryFolder>);
+pub(super) struct Clones {
+    folders: BTreeMap<Repository, TemporaryFolder>,
+}
 
-struct TemporaryFolder(PathBuf);
+/// A private folder, which is deleted when this is dropped.
+struct TemporaryFolder {
+    path: PathBuf,
+}
 
 impl TemporaryFolder {
     fn create() -> std::io::Result<Self> {
         let name = format!("longshore-clone-{:016x}", Runtime::random_u64());
         let path = std::env::temp_dir().canonicalize()?.join(name);
-        DirBuilder::new().mode(0o700).create(&path).map(|()| Self(path))
+        DirBuilder::new().mode(0o700).create(&path)?;
+        Ok(Self { path })
     }
 
-    /// The files. Git's own are beside them, so that they are not part of the context.
+    /// The checked-out files. Git's own folder is beside them, so that it is not part of the
+    /// context.
     fn tree(&self) -> PathBuf {
-        self.0.join("tree")
+        self.path.join("tree")
     }
 }
 
 impl Drop for TemporaryFolder {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        let _ = std::fs::remove_dir_all(&self.path);
     }
 }
 
 impl Clones {
-    /// The same build, with paths of this machine.
+    /// If the build's context is a repository, clones it, and returns the build with paths in the
+    /// clone.
     pub(super) async fn localize(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -54,7 +63,7 @@ impl Clones {
     ) -> Result<Build, CliError> {
         let Some(repository) = &build.repository else { return Ok(build.clone()) };
         let name = printable(&format!("{}#{}", remote_name(&repository.url), repository.reference));
-        if !self.0.contains_key(repository) {
+        if !self.folders.contains_key(repository) {
             cli.terminal.report(&format!("fetching {name}\n"));
             let fetched = tokio::select! {
                 biased;
@@ -66,10 +75,10 @@ impl Clones {
                 CliError::new(Exit::Failed, format!("cannot fetch {name}: {why}"))
                     .hint("check `context`, and that `git clone` of its URL works here")
             })?;
-            self.0.insert(repository.clone(), folder);
+            self.folders.insert(repository.clone(), folder);
         }
 
-        let tree = self.0[repository].tree();
+        let tree = self.folders[repository].tree();
         let find = |path: &Path| {
             inside(&tree, path).ok_or_else(|| {
                 CliError::new(Exit::Usage, printable(&format!("{name} has no {}", path.display())))
@@ -94,27 +103,30 @@ fn inside(tree: &Path, path: &Path) -> Option<PathBuf> {
 async fn fetch(repository: &Repository) -> Result<TemporaryFolder, String> {
     let folder = TemporaryFolder::create().map_err(|error| format!("no temporary folder: {error}"))?;
     let tree = folder.tree();
-    git(&folder.0, &["init", "--separate-git-dir", "git", "tree"]).await?;
+    git(&folder.path, &["init", "--separate-git-dir", "git", "tree"]).await?;
     git(&tree, &["remote", "add", "origin", &repository.url]).await?;
     git(&tree, &["fetch", "--depth", "1", "origin", &repository.reference]).await?;
     git(&tree, &["checkout", "--detach", "FETCH_HEAD"]).await?;
     git(&tree, &["submodule", "update", "--init", "--recursive", "--depth", "1"]).await?;
-    // It has the folder's random name, so each deploy would build again.
+
+    // The file `.git` contains the folder's random name, so with it each deploy would build again.
     std::fs::remove_file(tree.join(".git")).map_err(|error| error.to_string())?;
     Ok(folder)
 }
 
-/// An error has Git's reason.
+/// Runs Git in `folder`. An error has Git's reason.
 async fn git(folder: &Path, arguments: &[&str]) -> Result<(), String> {
     let mut command = Command::new("git");
     command.args(arguments).current_dir(folder).env("GIT_ALLOW_PROTOCOL", PROTOCOLS);
     // In a hook of Git, these name the user's own repository.
     command.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
+
     let ended = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
     let ended = ended.map_err(|error| format!("cannot run `git`: {error}"))?;
     if ended.status.success() {
         return Ok(());
     }
+
     let said = String::from_utf8_lossy(&ended.stderr);
     let reason = said.lines().find_map(|line| line.strip_prefix("fatal: ")).or(said.lines().last());
     Err(reason.unwrap_or("`git` has failed").to_owned())

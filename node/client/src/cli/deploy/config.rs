@@ -24,16 +24,17 @@ pub(in crate::cli) struct ConfigArgs {
     show_values: bool,
 }
 
-/// The node checks them too, but knows no lines.
+/// Checks the schedules of jobs and updates. The node does too, but cannot name the file and line.
 pub(super) fn check_schedules(project: &Project) -> Result<(), CliError> {
     for routine in project.services.values().map(|service| &service.routine) {
         let of_job = routine.job.iter().flat_map(|job| &job.schedules);
-        for given in of_job.chain(routine.update.iter().flat_map(|update| &update.schedule)) {
+        let of_update = routine.update.iter().flat_map(|update| &update.schedule);
+        for given in of_job.chain(of_update) {
             let schedule =
                 Schedule { cron: given.cron.clone(), zone: given.timezone.clone(), ..Schedule::default() };
-            schedule
-                .check(Runtime::unix_time_ms())
-                .map_err(|why| CliError::new(Exit::Usage, format!("{}: {why}", given.place)))?;
+            if let Err(why) = schedule.check(Runtime::unix_time_ms()) {
+                return Err(CliError::new(Exit::Usage, format!("{}: {why}", given.place)));
+            }
         }
     }
     Ok(())
@@ -52,6 +53,7 @@ pub(in crate::cli) fn config(args: &ConfigArgs, terminal: &mut Terminal) -> Resu
         CliError { hint, ..CliError::new(Exit::Usage, error.to_string()) }
     })?;
     check_schedules(&project)?;
+
     project.notes.iter().for_each(|note| terminal.report(&format!("note: {note}\n")));
     terminal.print(&text)
 }

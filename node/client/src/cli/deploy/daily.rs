@@ -5,7 +5,8 @@ use longshore_api::types::*;
 
 use super::automation::{self, FollowArgs, UpdateArgs};
 use super::data_notes::DataNotes;
-use super::{conclude, follow, history};
+use super::up::{AfterSubmit, conclude};
+use super::{follow, history};
 use crate::cli::args::{Format, FormatArgs};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
@@ -104,6 +105,7 @@ pub(super) struct ChangeArgs {
     format: FormatArgs,
 }
 
+/// What `restart`, `stop` and `start` do to the services of a project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     Restart,
@@ -112,6 +114,7 @@ pub(super) enum Change {
 }
 
 impl ProjectArgs {
+    /// The project that the command means, and the format of its output.
     pub(super) async fn resolve(self, cli: &mut CliContext<'_>) -> Result<(String, Format), CliError> {
         Ok((project_or_own(cli, self.project).await?, self.format.format))
     }
@@ -133,53 +136,75 @@ impl ProjectVerb {
     }
 }
 
-async fn roll_back(cli: &mut CliContext<'_>, mut args: RollbackArgs) -> Result<(), CliError> {
-    let to = args.deploy.or_else(|| args.project.take_if(|word| word.parse::<u64>().is_ok())?.parse().ok());
-    let project = project_or_own(cli, args.project).await?;
-    let mut data_notes = DataNotes::new(args.yes);
-    let mut begun = data_notes.roll_back(cli, &project, &RollbackRequest { to }).await?;
-    data_notes.remove_printed(&mut begun, args.format.format, args.detach);
-    conclude(cli, &begun, args.format.format, (false, args.detach)).await
+async fn roll_back(cli: &mut CliContext<'_>, args: RollbackArgs) -> Result<(), CliError> {
+    let RollbackArgs { mut project, mut deploy, yes, detach, format } = args;
+    // In `rollback 7`, clap takes the number for the project.
+    if deploy.is_none()
+        && let Some(Ok(number)) = project.as_deref().map(str::parse::<u64>)
+    {
+        deploy = Some(number);
+        project = None;
+    }
+    let project = project_or_own(cli, project).await?;
+
+    let mut data_notes = DataNotes::new(yes);
+    let mut begun = data_notes.roll_back(cli, &project, &RollbackRequest { to: deploy }).await?;
+    data_notes.remove_printed(&mut begun, format.format, detach);
+    conclude(cli, &begun, format.format, AfterSubmit::new(detach)).await
 }
 
 impl ChangeArgs {
     pub(super) async fn run(mut self, cli: &mut CliContext<'_>, change: Change) -> Result<(), CliError> {
         let project = take_project(cli, &mut self.names).await?;
-        change.run(cli, (project, self.names), self.format.format, self.detach).await
+        change.run_with(cli, &project, self.names, self.format.format, self.detach).await
     }
 }
 
 impl Change {
+    /// Changes these services, or all if there are none. Waits for the end, and prints a table.
     pub(super) async fn run(
         self,
         cli: &mut CliContext<'_>,
-        (project, services): (String, Vec<String>),
+        project: &str,
+        services: Vec<String>,
+    ) -> Result<(), CliError> {
+        let detach = false;
+        self.run_with(cli, project, services, Format::Table, detach).await
+    }
+
+    /// Like [`Self::run`], with the user's `--format` and `--detach`.
+    pub(super) async fn run_with(
+        self,
+        cli: &mut CliContext<'_>,
+        project: &str,
+        services: Vec<String>,
         format: Format,
         detach: bool,
     ) -> Result<(), CliError> {
         let choice = ServiceChoice { services };
-        let (mut view, what) = match self {
+        let (view, verb) = match self {
+            // A restart replaces the containers, so it is a deploy.
             Self::Restart => {
-                let begun = cli.client.restart_project(&project, &choice).await?;
-                return conclude(cli, &begun, format, (false, detach)).await;
+                let begun = cli.client.restart_project(project, &choice).await?;
+                return conclude(cli, &begun, format, AfterSubmit::new(detach)).await;
             }
-            Self::Stop => (cli.client.stop_project(&project, &choice).await?, "stop"),
-            Self::Start => (cli.client.start_project(&project, &choice).await?, "start"),
+            Self::Stop => (cli.client.stop_project(project, &choice).await?, "stop"),
+            Self::Start => (cli.client.start_project(project, &choice).await?, "start"),
         };
-        let lags = |it: &ServiceView| {
-            (choice.services.is_empty() || choice.services.contains(&it.name)) && !self.is_done(it)
-        };
-        if !detach {
-            view = follow::until_none_lags(cli, view, what, lags).await?;
+        if detach {
+            return cli.show(format, &view, project_view::readiness);
         }
+
+        let lags = |service: &ServiceView| {
+            let is_chosen = choice.services.is_empty() || choice.services.contains(&service.name);
+            is_chosen && !self.is_done(service)
+        };
+        let view = follow::until_none_lags(cli, view, verb, lags).await?;
         cli.show(format, &view, project_view::readiness)?;
-        match view.services.iter().find(|it| !detach && lags(it)) {
-            None => Ok(()),
-            Some(service) => {
-                Err(CliError::new(Exit::Partial, format!("the {what} of {} has not ended", service.name))
-                    .hint(format!("it goes on; see `longshore ls {project}`")))
-            }
-        }
+
+        let Some(late) = view.services.iter().find(|service| lags(service)) else { return Ok(()) };
+        Err(CliError::new(Exit::Partial, format!("the {verb} of {} has not ended", late.name))
+            .hint(format!("it goes on; see `longshore ls {project}`")))
     }
 
     fn is_done(self, service: &ServiceView) -> bool {

@@ -1,8 +1,9 @@
 //! Tells the user that a deploy leaves data behind or returns to older data, before it begins.
 //!
 //! The node stops an attempt that has such notes, so an ordinary deploy needs no further request.
+//! "Not found" means that the node is older than the endpoint for attempts, or that something else
+//! is missing. In both cases the plain request follows, and gets the right answer.
 
-use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
 use crate::cli::args::Format;
@@ -10,20 +11,13 @@ use crate::cli::cli_context::CliContext;
 use crate::cli::data_jobs::error_of_job;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::printable;
+use crate::cli::project_lookup::if_found;
 
 /// The notes about data that the user has seen and accepted.
 pub(super) struct DataNotes {
-    /// No question is asked.
+    /// `--yes`: the notes are printed, but no question is asked.
     yes: bool,
     accepted: Vec<String>,
-}
-
-/// `None`: the node is older than the endpoint, or else the plain request gets the same error.
-fn if_supported(attempt: Result<DeployAttempt, ClientError>) -> Result<Option<DeployAttempt>, ClientError> {
-    match attempt {
-        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
-        attempt => attempt.map(Some),
-    }
 }
 
 impl DataNotes {
@@ -45,14 +39,16 @@ impl DataNotes {
         Ok(())
     }
 
-    /// A script's `up` must not fail for a point that it has not asked for. The newer image may be
+    /// Warns that the recovery point before the deploy has failed, and asks on a terminal. A
+    /// script's `up` must not fail for a point that it has not asked for: the newer image may be
     /// what mends the project.
     fn go_on_without_a_point(&self, cli: &mut CliContext<'_>, why: &str) -> Result<(), CliError> {
         cli.terminal.report(&format!("warning: there is no recovery point: {}\n", printable(why)));
         cli.terminal.confirm("Deploy without it?", self.yes)
     }
 
-    /// Makes a dry run, for a deploy that may change folders before it begins.
+    /// Makes a dry run and confirms its notes. A deploy that sends folders needs that, since it
+    /// changes the folders before it begins.
     pub(super) async fn rehearse(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -60,7 +56,7 @@ impl DataNotes {
         request: &DeployRequest,
     ) -> Result<DeployView, CliError> {
         let dry = DeployRequest { dry_run: true, ..request.clone() };
-        let Some(attempt) = if_supported(cli.client.attempt_deploy(project, &dry).await)? else {
+        let Some(attempt) = if_found(cli.client.attempt_deploy(project, &dry).await)? else {
             return Ok(cli.client.deploy(project, &dry).await?);
         };
         if !request.dry_run {
@@ -69,7 +65,8 @@ impl DataNotes {
         Ok(attempt.deploy)
     }
 
-    /// Orders the deploy again after each thing that it has stopped for.
+    /// Submits the deploy. The node may stop it for a recovery point, or for notes about data. Each
+    /// is dealt with once, and then the deploy is submitted again.
     pub(super) async fn deploy(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -78,9 +75,10 @@ impl DataNotes {
     ) -> Result<DeployView, CliError> {
         order.stops_at_data_notes = true;
         loop {
-            let Some(attempt) = if_supported(cli.client.order_deploy(project, &order).await)? else {
+            let Some(attempt) = if_found(cli.client.order_deploy(project, &order).await)? else {
                 return self.deploy_on_older_node(cli, project, &order).await;
             };
+
             if let Some(job) = &attempt.point_job {
                 cli.terminal
                     .report("a service with data gets a newer image, so a recovery point comes first\n");
@@ -100,19 +98,22 @@ impl DataNotes {
         }
     }
 
+    /// For a node before release 0.28.0, which knows neither orders nor the options of routes.
     async fn deploy_on_older_node(
         &mut self,
         cli: &mut CliContext<'_>,
         project: &str,
-        DeployOrder { request, routes, .. }: &DeployOrder,
+        order: &DeployOrder,
     ) -> Result<DeployView, CliError> {
+        let DeployOrder { request, routes, .. } = order;
         if let Some(service) = routes.keys().next() {
-            // The plain request tells what was not found, unless that is the endpoint.
+            // If something else than the endpoint was not found, this dry run fails and names it.
             cli.client.deploy(project, &DeployRequest { dry_run: true, ..request.clone() }).await?;
             let error = CliError::new(Exit::Failed, format!("the routes of {service} need release 0.28.0"));
             return Err(error.hint("upgrade the fleet; `longshore node ls` shows its versions"));
         }
-        if let Some(attempt) = if_supported(cli.client.attempt_deploy(project, request).await)? {
+
+        if let Some(attempt) = if_found(cli.client.attempt_deploy(project, request).await)? {
             if request.dry_run || attempt.data_notes.is_empty() {
                 return Ok(attempt.deploy);
             }
@@ -121,13 +122,14 @@ impl DataNotes {
         Ok(cli.client.deploy(project, request).await?)
     }
 
+    /// Submits a rollback, after the user has accepted its notes about data.
     pub(super) async fn roll_back(
         &mut self,
         cli: &mut CliContext<'_>,
         project: &str,
         request: &RollbackRequest,
     ) -> Result<DeployView, CliError> {
-        if let Some(attempt) = if_supported(cli.client.attempt_rollback(project, request).await)? {
+        if let Some(attempt) = if_found(cli.client.attempt_rollback(project, request).await)? {
             if attempt.data_notes.is_empty() {
                 return Ok(attempt.deploy);
             }

@@ -1,4 +1,5 @@
-//! Sends the user's changes of a folder that the containers no longer use in place.
+//! Sends the user's changes of a *detached* folder: one that the containers have used in place,
+//! until a move or a restore gave them a copy.
 //!
 //! The folder still has the containers' old files, and may be huge. So only the files are sent that
 //! were written or moved there after the containers have left.
@@ -22,12 +23,14 @@ use crate::cli::build::{Packed, archive};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{count, time};
+use crate::cli::project_lookup::if_found;
 
 /// The clock that stamps files lags by up to a tick of the kernel.
 const TICK_MS: u64 = 10;
 /// Subfolders in one query, so that long paths fit into a request.
 const SUBFOLDERS_AT_ONCE: usize = 200;
-/// The project's host fetches and writes the files before the node replies.
+/// Time limit for requests about folders. The project's host fetches and writes the files before
+/// the node replies.
 pub(super) const FOLDER_TIMEOUT: Duration = Duration::from_mins(11);
 
 /// Most files that a warning names.
@@ -39,12 +42,23 @@ const ENTRY_BYTES: u64 = 8 << 10;
 /// Paths relative to the user's folder, each with its size. A subfolder has none.
 type Entries = BTreeMap<PathBuf, Option<u64>>;
 
+/// A time before all files, so that a scan finds every one.
+const EPOCH_MS: u64 = 0;
+
+/// What a scan has found.
 #[derive(Debug, Default)]
 struct Changed {
     /// Files with new content.
     written: Entries,
     /// What may have been moved here, with old content. It counts only if the host lacks it.
     arrived: Entries,
+}
+
+/// A relative path that a scan has yet to look at.
+struct Pending {
+    path: PathBuf,
+    /// Its folder has gained or lost entries.
+    is_parent_modified: bool,
 }
 
 fn is_after(seconds: i64, nanoseconds: i64, unix_ms: u64) -> bool {
@@ -56,11 +70,12 @@ fn is_created_after(found: &Metadata, unix_ms: u64) -> bool {
     found.created().is_ok_and(|created| created > std::time::UNIX_EPOCH + Duration::from_millis(unix_ms))
 }
 
-/// Finds what has changed at or below the relative paths `from`. `after_ms` 0 finds everything.
+/// Finds what has changed after `after_ms`, at or below the relative paths `from`.
 fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<Changed> {
     let mut changed = Changed::default();
-    let mut open = Vec::from_iter(from.into_iter().map(|path| (path, false)));
-    while let Some((path, is_parent_modified)) = open.pop() {
+    let mut pending =
+        Vec::from_iter(from.into_iter().map(|path| Pending { path, is_parent_modified: false }));
+    while let Some(Pending { path, is_parent_modified }) = pending.pop() {
         let is_root = path.as_os_str().is_empty();
         let full = if is_root { root.to_owned() } else { root.join(&path) };
         let named = |error: io::Error| io::Error::other(format!("{}: {error}", full.display()));
@@ -68,8 +83,11 @@ fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<C
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             found => found.map_err(named)?,
         };
+
+        // `chown` and `mv` change only the ctime. New content also has a new mtime, or is in a new
+        // file. A move shows in the mtime of the folder that it leads to.
         let is_touched = is_after(found.ctime(), found.ctime_nsec(), after_ms);
-        let is_modified = after_ms == 0 || is_after(found.mtime(), found.mtime_nsec(), after_ms);
+        let is_modified = after_ms == EPOCH_MS || is_after(found.mtime(), found.mtime_nsec(), after_ms);
         let is_written = is_touched && (is_modified || is_created_after(&found, after_ms));
         let may_have_arrived = is_touched && is_parent_modified;
 
@@ -86,7 +104,8 @@ fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<C
                 entries => entries.map_err(named)?,
             };
             for entry in entries {
-                open.push((path.join(entry.map_err(named)?.file_name()), is_modified));
+                let path = path.join(entry.map_err(named)?.file_name());
+                pending.push(Pending { path, is_parent_modified: is_modified });
             }
             if !is_root && (is_written || may_have_arrived) {
                 changed.arrived.insert(path, None);
@@ -114,20 +133,25 @@ fn batches(entries: Entries, limit: u64) -> Vec<Vec<PathBuf>> {
     batches
 }
 
-/// One folder of a deploy.
+/// Whether packing has failed because of the files themselves, such as their size or permissions,
+/// and not because of Ctrl-C or an answer of the node.
+pub(super) fn is_about_the_files(error: &CliError) -> bool {
+    error.exit != Exit::Interrupted && error.request_id.is_none()
+}
+
+/// The user's own version of a folder of the project, on this machine.
 pub(super) struct UserFolder<'a> {
     pub(super) project: &'a str,
     pub(super) local: PathBuf,
+    /// Names the folder in requests.
     pub(super) query: FolderQuery,
 }
 
 impl UserFolder<'_> {
-    /// `None`: the containers have never used it in place, or still do.
+    /// What the fleet knows about the detached folder. `None`: the containers have never used it in
+    /// place, or still do.
     pub(super) async fn view(&self, cli: &CliContext<'_>) -> Result<Option<DetachedFolderView>, ClientError> {
-        match cli.client.compare_folder(self.project, &self.query).await {
-            Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
-            view => view.map(Some),
-        }
+        if_found(cli.client.compare_folder(self.project, &self.query).await)
     }
 
     fn unsendable(&self, why: impl std::fmt::Display) -> CliError {
@@ -149,33 +173,42 @@ impl UserFolder<'_> {
         existing.find(Metadata::is_dir).is_some_and(|folder| is_created_after(&folder, unix_ms))
     }
 
-    /// The written files, and what has arrived that the project's host lacks.
-    async fn news(&self, cli: &CliContext<'_>, after_ms: u64) -> Result<Entries, CliError> {
+    /// The user's changes after this time: the written files, and what was moved here that the
+    /// project's host lacks.
+    async fn changes_after(&self, cli: &CliContext<'_>, after_ms: u64) -> Result<Entries, CliError> {
         let changed = self.scan(vec![PathBuf::new()], after_ms).await?;
-        let arrived =
-            Vec::from_iter(changed.arrived.keys().filter_map(|path| path.to_str()).map(str::to_owned));
+        let missing = self.missing_on_host(cli, &changed.arrived).await?;
+        // The files in a subfolder that was moved here keep all their times, so all of them count.
+        let moved = self.scan(missing, EPOCH_MS).await?;
+        Ok(changed.written.into_iter().chain(moved.written).chain(moved.arrived).collect())
+    }
+
+    async fn missing_on_host(
+        &self,
+        cli: &CliContext<'_>,
+        entries: &Entries,
+    ) -> Result<Vec<PathBuf>, CliError> {
+        let paths = Vec::from_iter(entries.keys().filter_map(|path| path.to_str()).map(str::to_owned));
         let mut missing = Vec::new();
-        for some in arrived.chunks(SUBFOLDERS_AT_ONCE) {
+        for chunk in paths.chunks(SUBFOLDERS_AT_ONCE) {
             let mut query = self.query.clone();
-            query.subfolders = some.to_vec();
+            query.subfolders = chunk.to_vec();
             let view = cli.client.compare_folder(self.project, &query).await?;
-            missing.extend(some.iter().filter(|path| view.missing.contains(path)).map(PathBuf::from));
+            missing.extend(chunk.iter().filter(|path| view.missing.contains(path)).map(PathBuf::from));
         }
-        // The files in a subfolder that was moved here keep all their times.
-        let whole = self.scan(missing, 0).await?;
-        Ok(changed.written.into_iter().chain(whole.written).chain(whole.arrived).collect())
+        Ok(missing)
     }
 
     /// Names the files that were written after the point from which the host's copy was filled, and
-    /// are not among the `news`. Their times cannot tell the user's edits from discarded data.
+    /// are not among the `changes`. Their times cannot tell the user's edits from discarded data.
     async fn warn_of_newer_files(
         &self,
         cli: &mut CliContext<'_>,
         point_ms: u64,
-        news: &Entries,
+        changes: &Entries,
     ) -> Result<(), CliError> {
-        let mut newer = self.news(cli, point_ms).await?;
-        newer.retain(|path, size| size.is_some() && !news.contains_key(path));
+        let mut newer = self.changes_after(cli, point_ms).await?;
+        newer.retain(|path, size| size.is_some() && !changes.contains_key(path));
         if newer.is_empty() {
             return Ok(());
         }
@@ -207,14 +240,16 @@ impl UserFolder<'_> {
     ) -> Result<(), CliError> {
         let mut digest = None;
         if !paths.is_empty() {
-            digest = match archive(cli, Packed::Selected(self.local.clone(), paths), limit, true).await {
+            let selected = Packed::Selected(self.local.clone(), paths);
+            // The host reads the archive in a dry run too.
+            let sends = true;
+            digest = match archive(cli, selected, limit, sends).await {
                 Ok(archive) => Some(archive.digest),
-                Err(error) if error.exit == Exit::Interrupted || error.request_id.is_some() => {
-                    return Err(error);
-                }
-                Err(error) => return Err(self.unsendable(error.message)),
+                Err(error) if is_about_the_files(&error) => return Err(self.unsendable(error.message)),
+                Err(error) => return Err(error),
             };
         }
+
         let client = cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
         let mut files = FolderFiles::new(self.query.clone(), digest, scanned_ms);
         files.dry_run = dry_run;
@@ -222,7 +257,8 @@ impl UserFolder<'_> {
         Ok(())
     }
 
-    /// Returns a note for the user. `limit`: the most bytes that the node takes.
+    /// Sends what the user has changed since the last deploy, and returns a note that says so.
+    /// `limit`: the most bytes that the node takes in one archive.
     pub(super) async fn send_changes(
         self,
         cli: &mut CliContext<'_>,
@@ -231,6 +267,7 @@ impl UserFolder<'_> {
         dry_run: bool,
     ) -> Result<String, CliError> {
         let written = written_path(&self.query.path);
+        // Taken before the scan, so that the next deploy finds what is written meanwhile.
         let scanned_ms = Runtime::unix_time_ms().saturating_sub(TICK_MS);
         let Some(after_ms) = view.updated_at_ms.filter(|ms| !self.is_newer_than(*ms)) else {
             self.send(cli, Vec::new(), limit, scanned_ms, dry_run).await?;
@@ -240,20 +277,23 @@ impl UserFolder<'_> {
             ));
         };
 
-        let fits = |size: Option<u64>| size.unwrap_or(0) + ENTRY_BYTES <= limit;
-        let news = self.news(cli, after_ms).await?;
+        let changes = self.changes_after(cli, after_ms).await?;
         if let Some(point_ms) = view.restored_to_ms {
-            self.warn_of_newer_files(cli, point_ms, &news).await?;
+            self.warn_of_newer_files(cli, point_ms, &changes).await?;
         }
-        let (news, too_large): (Entries, Entries) = news.into_iter().partition(|(_, size)| fits(*size));
+        let fits = |size: Option<u64>| size.unwrap_or(0) + ENTRY_BYTES <= limit;
+        let (changes, too_large): (Entries, Entries) = changes.into_iter().partition(|(_, size)| fits(*size));
         for path in too_large.keys() {
             cli.terminal.report(&format!(
                 "warning: {path:?} of {written} is not sent, since it exceeds limits.build_context; use `longshore cp`\n"
             ));
         }
-        let sent = count(news.values().flatten().count(), "changed file");
-        if !news.is_empty() || view.restored_to_ms.is_some() {
-            for batch in batches(news, limit) {
+
+        let sent = count(changes.values().flatten().count(), "changed file");
+        if !changes.is_empty() || view.restored_to_ms.is_some() {
+            // The host's time advances only after the last batch, so an interrupted deploy loses
+            // none.
+            for batch in batches(changes, limit) {
                 self.send(cli, batch, limit, after_ms, dry_run).await?;
             }
             self.send(cli, Vec::new(), limit, scanned_ms, dry_run).await?;

@@ -1,13 +1,16 @@
 //! The relative paths that containers can write to: which they are, and what is sent of them.
+//!
+//! If the project runs on this machine, its containers use such a folder *in place*. On another
+//! host they use a copy. A folder counts as *data* once a container has written to it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use longshore_compose::{Project, Source};
+use longshore_compose::{Mount, Project, Service, Source};
 use longshore_model::container::written_path;
 
 use super::data_notes::DataNotes;
-use super::detached::UserFolder;
+use super::detached::{UserFolder, is_about_the_files};
 use crate::cli::build::{Packed, archive};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
@@ -16,7 +19,6 @@ use longshore_api::types::*;
 /// A folder in place is sent too, so that another host can stand in until a container writes to it.
 /// A larger one is hardly configuration, and counts as data at once.
 const IN_PLACE_BYTES_MAX: u64 = 32 << 20;
-const AS_DATA: &str = "give its mount `x-longshore: {data: true}`";
 
 /// What a deploy does with folders that the containers used in place before a move or a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,13 +30,18 @@ pub(super) enum Detached {
     Return,
 }
 
-/// A writable relative path that is in no other one.
+/// A folder or file that containers can write to, and that the compose file names by a relative
+/// path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Writable {
+    /// Where it is on this machine.
     local: PathBuf,
     /// As [`DeployFolder::path`].
     path: String,
+    /// A mount of it has `x-longshore: {data: true}`.
     is_data: bool,
+    /// The project's host has data in it already.
+    has_data_on_host: bool,
     /// `FILE:LINE` of a service that mounts it.
     place: String,
 }
@@ -54,7 +61,7 @@ pub(super) fn path_on_host(written: &str) -> String {
 /// People create such folders for data, and keep them in Git with a placeholder.
 fn is_missing_or_empty(path: &Path) -> bool {
     let is_placeholder = |entry: std::fs::DirEntry| {
-        [".gitkeep", ".keep", ".gitignore"].iter().any(|it| entry.file_name() == *it)
+        [".gitkeep", ".keep", ".gitignore"].iter().any(|name| entry.file_name() == *name)
     };
     matches!(path.try_exists(), Ok(false))
         || std::fs::read_dir(path).is_ok_and(|entries| entries.flatten().all(is_placeholder))
@@ -65,60 +72,87 @@ pub(super) fn is_special(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| !found.is_dir() && !found.is_file())
 }
 
-/// The folder of `known` that contains a mount, with its path here.
+/// If a mount is within the `known` folder of the deployed project, returns where that folder is on
+/// this machine. `written` and `local`: the mount's source in the compose file, and on this
+/// machine.
 fn known_around(known: &StoreView, written: &str, local: &Path) -> Option<PathBuf> {
     let top = known.mount.strip_prefix("./").unwrap_or(&known.mount);
-    let is_inside =
-        !written.starts_with(['.', '~']) || written.starts_with('.') && !written.starts_with("..");
-    let below = match top {
-        "." if written != "." && is_inside => Path::new(written),
-        _ => Path::new(written).strip_prefix(top).ok()?,
+    let leaves_project_folder = written.starts_with("..") || written.starts_with('~');
+    let below = if top == "." && written != "." && !leaves_project_folder {
+        Path::new(written)
+    } else {
+        Path::new(written).strip_prefix(top).ok()?
     };
     local.ancestors().nth(below.components().count()).map(Path::to_owned)
 }
 
-/// All of a project. Those that have data on its host keep their extent, since the data is there.
-pub(super) fn writable(project: &Project, known: Option<&ProjectView>) -> Vec<Writable> {
-    let mut all: BTreeMap<PathBuf, (Writable, bool)> = BTreeMap::new();
-    let stores = || known.into_iter().flat_map(|it| &it.stores).filter(|store| !store.is_volume);
-    for (service, mount) in
-        project.services.values().flat_map(|it| it.mounts.iter().map(move |mount| (it, mount)))
-    {
-        let Source::Local { path: local, written, is_data } = &mount.source else { continue };
-        let is_writable = *is_data || !mount.read_only || matches!(local.try_exists(), Ok(false));
+/// The writable folder that a mount belongs to. `None`: nothing writes to it, or it is no relative
+/// path. `stores`: the folders of the project as it is deployed.
+fn writable_of(
+    project: &Project,
+    service: &Service,
+    mount: &Mount,
+    stores: &[&StoreView],
+) -> Option<Writable> {
+    let Source::Local { path: local, written, is_data } = &mount.source else { return None };
+    let is_writable = *is_data || !mount.read_only || matches!(local.try_exists(), Ok(false));
+    let own = Writable {
+        local: local.clone(),
+        path: path_on_host(written),
+        is_data: *is_data,
+        has_data_on_host: false,
+        place: service.place.clone(),
+    };
+
+    let mut around = Vec::new();
+    for store in stores {
         // A service that this deploy leaves alone may write to what this one only reads.
-        let is_used = |store: &&StoreView| {
-            is_writable && store.is_data || store.writers.iter().any(|it| !project.services.contains_key(it))
-        };
-        let around = stores().filter(is_used).filter_map(|it| Some((known_around(it, written, local)?, it)));
-        let (local, path, is_known) = match around.max_by_key(|(top, _)| top.components().count()) {
-            Some((top, store)) => (top, path_on_host(&store.mount), store.is_data),
-            None if is_writable && !is_special(local) => (local.clone(), path_on_host(written), false),
-            None => continue,
-        };
-        let new = Writable { local: local.clone(), path, is_data: false, place: service.place.clone() };
-        all.entry(local).or_insert((new, is_known)).0.is_data |= is_data;
-    }
-    let mut tops: Vec<Writable> = Vec::new();
-    for (folder, is_known) in all.into_values() {
-        match tops.iter_mut().find(|top| !is_known && folder.local.starts_with(&top.local)) {
-            Some(top) => top.is_data |= folder.is_data,
-            None => tops.push(folder),
+        let has_other_writer = store.writers.iter().any(|writer| !project.services.contains_key(writer));
+        let must_stay = is_writable && store.is_data || has_other_writer;
+        if must_stay && let Some(local) = known_around(store, written, local) {
+            let path = path_on_host(&store.mount);
+            around.push(Writable { local, path, has_data_on_host: store.is_data, ..own.clone() });
         }
     }
-    tops
+
+    let innermost = around.into_iter().max_by_key(|folder| folder.local.components().count());
+    if innermost.is_none() && is_writable && !is_special(local) { Some(own) } else { innermost }
+}
+
+/// The writable folders of a project. A folder inside another one becomes part of that, unless the
+/// host has data in it: such a folder keeps its extent, since the data is there.
+pub(super) fn writable(project: &Project, known: Option<&ProjectView>) -> Vec<Writable> {
+    let stores =
+        Vec::from_iter(known.into_iter().flat_map(|view| &view.stores).filter(|store| !store.is_volume));
+    // Sorted by path, so that each folder comes before those inside it.
+    let mut by_path: BTreeMap<PathBuf, Writable> = BTreeMap::new();
+    for service in project.services.values() {
+        for mount in &service.mounts {
+            let Some(folder) = writable_of(project, service, mount, &stores) else { continue };
+            let is_data = folder.is_data;
+            by_path.entry(folder.local.clone()).or_insert(folder).is_data |= is_data;
+        }
+    }
+
+    let mut merged: Vec<Writable> = Vec::new();
+    for folder in by_path.into_values() {
+        match merged.iter_mut().find(|outer| folder.local.starts_with(&outer.local)) {
+            Some(outer) if !folder.has_data_on_host => outer.is_data |= folder.is_data,
+            _ => merged.push(folder),
+        }
+    }
+    merged
 }
 
 /// The path on the host of a mount that is writable, or within a writable one.
 pub(super) fn path_of(all: &[Writable], local: &Path) -> Option<String> {
-    let (top, below) = all.iter().rev().find_map(|top| Some((top, local.strip_prefix(&top.local).ok()?)))?;
-    Some(
-        [top.path.as_str()]
-            .into_iter()
-            .chain(below.iter().filter_map(|it| it.to_str()))
-            .collect::<Vec<_>>()
-            .join("/"),
-    )
+    // From the end, to find the innermost folder.
+    let folder = all.iter().rfind(|folder| local.starts_with(&folder.local))?;
+    let below = local.strip_prefix(&folder.local).ok()?;
+
+    let mut parts = vec![folder.path.as_str()];
+    parts.extend(below.iter().filter_map(|part| part.to_str()));
+    Some(parts.join("/"))
 }
 
 impl Writable {
@@ -126,84 +160,103 @@ impl Writable {
         CliError::new(Exit::Usage, format!("{}: {} {why}", self.place, written_path(&self.path)))
     }
 
+    /// Whether it is outside the folder of the compose file.
     fn is_outside(&self) -> bool {
         ["_parent", "_home"].iter().any(|top| Path::new(&self.path).starts_with(top))
     }
 
-    /// Sends what the host needs of it. Returns a note.
+    /// Its entry in a request, still without files.
+    fn describe(&self) -> DeployFolder {
+        DeployFolder {
+            path: self.path.clone(),
+            local: self.local.canonicalize().as_ref().unwrap_or(&self.local).display().to_string(),
+            is_file: self.local.is_file(),
+            is_data: self.is_data,
+            archive: None,
+            is_empty: is_missing_or_empty(&self.local),
+        }
+    }
+
+    /// Sends its files if the node's `plan` asks for them, and enters the archive in `folder`.
+    /// Returns a note for the user. `sends`: otherwise the files are only read.
     async fn pack(
         &self,
         cli: &mut CliContext<'_>,
-        (folder, plan): (&mut DeployFolder, &FolderPlan),
-        (limit, sends): (u64, bool),
+        folder: &mut DeployFolder,
+        plan: &FolderPlan,
+        limit: u64,
+        sends: bool,
     ) -> Result<Option<String>, CliError> {
-        let (written, is_new) = (written_path(&self.path), !plan.in_place && !plan.exists);
-        if is_new && self.is_outside() && !folder.is_file && (folder.is_empty || self.is_data) {
+        let written = written_path(&self.path);
+        let is_new_copy_from_outside = !plan.in_place && !plan.exists && self.is_outside();
+        if is_new_copy_from_outside && !folder.is_file && (folder.is_empty || self.is_data) {
             let error = self
                 .refuse("is outside the project's folder, so a copy on its host would be shared with no one");
             return Err(error.hint("write an absolute path of the host, or run the command on that host"));
         }
+        if !plan.takes_files && !plan.in_place && !folder.is_empty {
+            return Ok(Some(format!("{written} here is not used: the project's host has its own")));
+        }
         if !plan.takes_files || matches!(self.local.try_exists(), Ok(false)) {
-            let is_unused = !plan.takes_files && !plan.in_place && !folder.is_empty;
-            return Ok(
-                is_unused.then(|| format!("{written} here is not used: the project's host has its own"))
-            );
+            return Ok(None);
         }
-        let is_enough_here = plan.in_place && !folder.is_file;
-        let limit = if is_enough_here { limit.min(IN_PLACE_BYTES_MAX) } else { limit };
+
+        let limit = if plan.in_place && !folder.is_file { limit.min(IN_PLACE_BYTES_MAX) } else { limit };
         match archive(cli, Packed::Mounted(self.local.clone(), Vec::new()), limit, sends).await {
-            Ok(sent) => folder.archive = Some(sent.digest),
-            Err(error) if plan.in_place && error.exit != Exit::Interrupted && error.request_id.is_none() => {
+            Ok(sent) => {
+                folder.archive = Some(sent.digest);
+                let note = format!("{written} is copied; other projects do not see the copy");
+                Ok(is_new_copy_from_outside.then_some(note))
+            }
+            Err(error) if !is_about_the_files(&error) => Err(error),
+            // The containers need no copy of a folder that they use in place.
+            Err(error) if plan.in_place => {
                 folder.is_data = true;
-                return Ok(Some(format!(
-                    "{written} counts as data, since it cannot be sent: {}",
-                    error.message
-                )));
+                Ok(Some(format!("{written} counts as data, since it cannot be sent: {}", error.message)))
             }
-            Err(error) if error.exit == Exit::Interrupted || error.request_id.is_some() => return Err(error),
-            Err(error) => {
-                let hint = match plan.exists {
-                    true => format!("{AS_DATA}: then the host keeps what it has"),
-                    false => "run the command on the host that should have it, with --on self; or copy it there, and \
-                              write its absolute path"
-                        .to_owned(),
-                };
-                return Err(self.refuse(&format!("cannot be sent: {}", error.message)).hint(hint));
-            }
+            Err(error) => Err(self.unsendable(plan, &error.message)),
         }
-        Ok((is_new && self.is_outside())
-            .then(|| format!("{written} is copied; other projects do not see the copy")))
+    }
+
+    fn unsendable(&self, plan: &FolderPlan, why: &str) -> CliError {
+        let error = self.refuse(&format!("cannot be sent: {why}"));
+        if plan.exists {
+            return error.hint("give its mount `x-longshore: {data: true}`: then the host keeps what it has");
+        }
+        error.hint(
+            "run the command on the host that should have it, with --on self; or copy it there, and \
+             write its absolute path",
+        )
     }
 }
 
-/// Adds the writable folders to a request. Asks the node first what it needs: a folder on the
-/// project's own host may be far too large to read. Returns notes for the user.
+/// Adds the writable folders to a request, and sends their files. Returns notes for the user.
 pub(super) async fn add(
     cli: &mut CliContext<'_>,
-    (project, known): (&Project, Option<&ProjectView>),
+    project: &Project,
+    known: Option<&ProjectView>,
     request: &mut DeployRequest,
     detached: Detached,
     data_notes: &mut DataNotes,
 ) -> Result<Vec<String>, CliError> {
     let all = writable(project, known);
-    request.folders = super::absolute::folders(project).collect();
+    request.folders = all.iter().map(Writable::describe).chain(super::absolute::folders(project)).collect();
     if all.is_empty() {
         return Ok(Vec::new());
     }
-    let described = |it: &Writable| DeployFolder {
-        path: it.path.clone(),
-        local: it.local.canonicalize().as_ref().unwrap_or(&it.local).display().to_string(),
-        is_file: it.local.is_file(),
-        is_data: it.is_data,
-        archive: None,
-        is_empty: is_missing_or_empty(&it.local),
-    };
-    request.folders.splice(..0, all.iter().map(described));
     request.checkout = Checkout::of(&project.folder);
-    let tried = data_notes.rehearse(cli, &project.name, request).await?;
-    let (limit, mut notes) = (cli.client.list_contexts().await?.context_max_bytes, Vec::new());
+
+    // Ask the node first what it needs: a folder on the project's own host may be far too large to
+    // read.
+    let rehearsal = data_notes.rehearse(cli, &project.name, request).await?;
+    let limit = cli.client.list_contexts().await?.context_max_bytes;
+
+    let mut notes = Vec::new();
     for (writable, folder) in all.iter().zip(&mut request.folders) {
-        let Some(plan) = tried.folders.iter().find(|plan| plan.path == folder.path) else { continue };
+        let Some(plan) = rehearsal.folders.iter().find(|plan| plan.path == folder.path) else { continue };
+
+        // If the containers have used this folder in place before, only the user's changes are
+        // sent.
         let may_be_detached = !plan.takes_files && !plan.in_place && !writable.is_data;
         if may_be_detached && detached != Detached::Ignore {
             let query =
@@ -214,11 +267,14 @@ pub(super) async fn add(
                 if view.can_return && !folder.is_file {
                     note += "; with --in-place, the data returns to your folder";
                 }
-                notes.extend((detached == Detached::Update).then_some(note));
+                if detached == Detached::Update {
+                    notes.push(note);
+                }
                 continue;
             }
         }
-        notes.extend(writable.pack(cli, (folder, plan), (limit, !request.dry_run)).await?);
+
+        notes.extend(writable.pack(cli, folder, plan, limit, !request.dry_run).await?);
     }
     Ok(notes)
 }

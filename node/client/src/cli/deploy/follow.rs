@@ -11,7 +11,7 @@ use super::progress::Progress;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::printable;
-use crate::cli::project_lookup::find;
+use crate::cli::project_lookup::{find, is_rolling};
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
@@ -26,30 +26,37 @@ const LAST_LOOKS_MAX: u32 = 5;
 const HEALTH_HINT: &str = "if the service only starts slowly, give its `healthcheck` a longer `start_period`; \
                            to run it without a check, set `healthcheck: {disable: true}`";
 
-/// The project after a moment. `None`: it is gone.
+/// The project after a short pause, or `None` if it is gone. `what`: the work that the command
+/// waits for, such as `deploy`, for the hint of an error.
 pub(super) async fn look_again(
     cli: &mut CliContext<'_>,
     name: &str,
     what: &str,
 ) -> Result<Option<ProjectView>, CliError> {
-    ask_again(cli, (name, what), async |cli| find(&cli.client, name).await).await
+    ask_again(cli, name, what, async |cli| find(&cli.client, name).await).await
 }
 
-/// Its activity after a moment.
+/// Like [`look_again`], for the project's deploys, jobs and runs.
 pub(super) async fn activity_again(
     cli: &mut CliContext<'_>,
     name: &str,
     what: &str,
 ) -> Result<ActivityView, CliError> {
-    ask_again(cli, (name, what), async |cli| cli.client.project_activity(name).await).await
+    ask_again(cli, name, what, async |cli| cli.client.project_activity(name).await).await
 }
 
+/// Asks the node after a short pause, and again while it restarts or elects a leader. Ends at
+/// Ctrl-C.
 async fn ask_again<T>(
     cli: &mut CliContext<'_>,
-    (name, what): (&str, &str),
+    name: &str,
+    what: &str,
     ask: impl AsyncFn(&CliContext<'_>) -> Result<T, ClientError>,
 ) -> Result<T, CliError> {
-    let (begun, goes_on) = (Instant::now(), format!("the {what} goes on; see `longshore ls {name}`"));
+    let begun = Instant::now();
+    let goes_on = format!("the {what} goes on; see `longshore ls {name}`");
+
+    // `ask` borrows all of `cli`, so the interrupt is taken out of it for that time.
     let mut interrupt = std::mem::replace(&mut cli.interrupt, Box::pin(std::future::pending()));
     let look = async {
         loop {
@@ -69,34 +76,33 @@ async fn ask_again<T>(
     found
 }
 
-/// Returns when the deploy has ended, or has waited for a host for too long.
+/// Shows the progress of a deploy. Returns when it has ended, or has waited for a host for too
+/// long.
 pub(super) async fn until_ended(
     cli: &mut CliContext<'_>,
     begun: &DeployView,
 ) -> Result<ProjectView, CliError> {
     let mut progress = Progress::default();
-    let mut moving = Instant::now();
+    let mut last_unblocked = Instant::now();
     let mut last_looks = 0;
     loop {
         let view = look_again(cli, &begun.project, "deploy").await?;
         let Some(view) = view.filter(|view| view.revision == begun.revision) else {
-            let error = CliError::new(
-                Exit::Failed,
-                format!("a later command has replaced deploy {}", begun.revision),
-            );
-            return Err(error.hint(format!("longshore ls {}", begun.project)));
+            let message = format!("a later command has replaced deploy {}", begun.revision);
+            return Err(CliError::new(Exit::Failed, message).hint(format!("longshore ls {}", begun.project)));
         };
         progress.note_rollback(&view, cli.terminal);
         if !view.blocked {
-            moving = Instant::now();
+            last_unblocked = Instant::now();
         }
-        let has_ended = !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack);
-        let is_unknown = view.services.iter().flat_map(|it| &it.containers).any(|it| it.state == "unknown");
-        if has_ended && is_unknown && last_looks < LAST_LOOKS_MAX {
+
+        let has_ended = !is_rolling(&view);
+        let has_unknown_containers = containers_of(&view).any(|container| container.state == "unknown");
+        if has_ended && has_unknown_containers && last_looks < LAST_LOOKS_MAX {
             last_looks += 1;
             continue;
         }
-        if has_ended || moving.elapsed() > BLOCKED_MAX {
+        if has_ended || last_unblocked.elapsed() > BLOCKED_MAX {
             progress.finish(cli.terminal);
             return Ok(view);
         }
@@ -104,11 +110,19 @@ pub(super) async fn until_ended(
     }
 }
 
+fn containers_of(view: &ProjectView) -> impl Iterator<Item = &ServiceContainerView> {
+    view.services.iter().flat_map(|service| &service.containers)
+}
+
+/// Waits for the end of a removal, without a time limit. Explains a long wait once.
 pub(super) async fn until_removed(cli: &mut CliContext<'_>, before: &ProjectView) -> Result<(), CliError> {
-    let mut began = Some(Instant::now());
-    while look_again(cli, &before.name, "removal").await?.is_some_and(|it| it.state == ProjectState::Removing)
+    let began = Instant::now();
+    let mut has_explained = false;
+    while let Some(view) = look_again(cli, &before.name, "removal").await?
+        && view.state == ProjectState::Removing
     {
-        if began.take_if(|at| at.elapsed() > BLOCKED_MAX).is_some() {
+        if !has_explained && began.elapsed() > BLOCKED_MAX {
+            has_explained = true;
             cli.terminal.report(
                 "waiting until its containers have stopped; if a host is away, see `longshore status`\n",
             );
@@ -117,68 +131,74 @@ pub(super) async fn until_removed(cli: &mut CliContext<'_>, before: &ProjectView
     Ok(())
 }
 
-/// Reports what went wrong, and returns how the command ends.
+/// Reports what went wrong in the project's last deploy, and returns how the command ends.
 pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Result<(), CliError> {
-    let ProjectView { name, revision, .. } = view;
     if let Some(failure) = view.failure.as_ref().filter(|failure| !failure.output.is_empty()) {
         let lines: String = failure.output.lines().map(|line| format!("  | {}\n", printable(line))).collect();
         report(&format!("last output of {}:\n{lines}", failure.service));
     }
     let why = view.failure.as_ref().map(|failure| printable(&failure.why)).unwrap_or_default();
-    let some_run = view
-        .services
-        .iter()
-        .any(|it| it.ready > 0 && view.failure.as_ref().is_none_or(|failed| failed.service != it.name));
-    let cause = FailureCause::of(&why);
-    let is_unhealthy = cause == FailureCause::Unhealthy;
     if view.state == ProjectState::Deployed && view.failure.is_some() {
         report(&format!("warning: {why}; the others run without it, as `required: false` allows\n"));
     }
-    match (view.state, view.unserved_ports.first()) {
-        (ProjectState::RolledBack, _) => {
-            let error =
-                CliError::new(Exit::Failed, format!("deploy {revision} of {name} was rolled back: {why}"));
-            Err(if is_unhealthy { error.hint(HEALTH_HINT) } else { error })
-        }
-        (ProjectState::Incomplete, _) => {
-            let exit = if some_run { Exit::Partial } else { Exit::Failed };
-            let error = CliError::new(exit, format!("deploy {revision} of {name} is incomplete: {why}"));
-            let logs = match cause {
-                // It has left no container, and so no log.
-                FailureCause::CannotStart => "remove the cause, and deploy again".to_owned(),
-                FailureCause::Hook => {
-                    format!("see `longshore logs {name} --previous`, and deploy again")
-                }
-                FailureCause::Unhealthy | FailureCause::Other => {
-                    format!("see `longshore deploy logs {name}`, and deploy again")
-                }
-            };
-            Err(error.hint(if is_unhealthy { format!("{logs}; {HEALTH_HINT}") } else { logs }))
-        }
-        (ProjectState::Deploying | ProjectState::RollingBack, _) => {
-            let waiting = most_blocked_service(view);
-            let waits = waiting.map(|service| {
-                format!("{} {}", service.name, service.waiting.as_deref().unwrap_or_default())
-            });
-            let waits = waits.unwrap_or_default();
-            let hint = match waiting.and_then(host_wait) {
-                Some(HostWait::ForData) => format!(
-                    "it goes on when that host is back; if the host is gone for good, `longshore status` has the \
-                     command that starts {name} elsewhere"
-                ),
-                Some(HostWait::ForRemoval) => "it goes on when that host is back, or removed".to_owned(),
-                None => "it goes on when a host fits; see `longshore node ls`".to_owned(),
-            };
-            Err(CliError::new(Exit::Partial, format!("deploy {revision} of {name} cannot end: {waits}"))
-                .hint(hint))
-        }
-        (_, Some(port)) => {
-            let error =
-                CliError::new(Exit::Partial, format!("{name} runs, but no host serves its port {port}"));
-            Err(error.hint("free the port, or publish another one"))
-        }
-        (_, None) => Ok(()),
+
+    match view.state {
+        ProjectState::RolledBack => Err(rolled_back(view, &why)),
+        ProjectState::Incomplete => Err(incomplete(view, &why)),
+        ProjectState::Deploying | ProjectState::RollingBack => Err(blocked(view)),
+        ProjectState::Deployed | ProjectState::Removing | ProjectState::Removed => check_ports(view),
     }
+}
+
+fn rolled_back(view: &ProjectView, why: &str) -> CliError {
+    let ProjectView { name, revision, .. } = view;
+    let error = CliError::new(Exit::Failed, format!("deploy {revision} of {name} was rolled back: {why}"));
+    if FailureCause::of(why) == FailureCause::Unhealthy { error.hint(HEALTH_HINT) } else { error }
+}
+
+/// The error for a deploy that has failed and was not rolled back. It is partial if another service
+/// runs.
+fn incomplete(view: &ProjectView, why: &str) -> CliError {
+    let ProjectView { name, revision, .. } = view;
+    let failed = view.failure.as_ref().map(|failure| &failure.service);
+    let others_run = view.services.iter().any(|service| service.ready > 0 && Some(&service.name) != failed);
+    let exit = if others_run { Exit::Partial } else { Exit::Failed };
+
+    let see_logs = format!("see `longshore deploy logs {name}`, and deploy again");
+    let hint = match FailureCause::of(why) {
+        // It has left no container, and so no log.
+        FailureCause::CannotStart => "remove the cause, and deploy again".to_owned(),
+        FailureCause::Hook => format!("see `longshore logs {name} --previous`, and deploy again"),
+        FailureCause::Unhealthy => format!("{see_logs}; {HEALTH_HINT}"),
+        FailureCause::Other => see_logs,
+    };
+    CliError::new(exit, format!("deploy {revision} of {name} is incomplete: {why}")).hint(hint)
+}
+
+/// The error for a deploy that still waits for a host when the command gives up.
+fn blocked(view: &ProjectView) -> CliError {
+    let ProjectView { name, revision, .. } = view;
+    let service = most_blocked_service(view);
+    let waits = match service {
+        Some(service) => format!("{} {}", service.name, service.waiting.as_deref().unwrap_or_default()),
+        None => String::new(),
+    };
+
+    let hint = match service.and_then(host_wait) {
+        Some(HostWait::ForData) => format!(
+            "it goes on when that host is back; if the host is gone for good, `longshore status` has the \
+             command that starts {name} elsewhere"
+        ),
+        Some(HostWait::ForRemoval) => "it goes on when that host is back, or removed".to_owned(),
+        None => "it goes on when a host fits; see `longshore node ls`".to_owned(),
+    };
+    CliError::new(Exit::Partial, format!("deploy {revision} of {name} cannot end: {waits}")).hint(hint)
+}
+
+fn check_ports(view: &ProjectView) -> Result<(), CliError> {
+    let Some(port) = view.unserved_ports.first() else { return Ok(()) };
+    let message = format!("{} runs, but no host serves its port {port}", view.name);
+    Err(CliError::new(Exit::Partial, message).hint("free the port, or publish another one"))
 }
 
 fn host_wait(service: &ServiceView) -> Option<HostWait> {
@@ -196,25 +216,33 @@ pub(super) fn has_stopped(service: &ServiceView) -> bool {
     service.containers.iter().all(|container| container_state::has_ended(&container.state))
 }
 
-/// Returns when no service lags, or the project has been stuck for too long.
+/// Whether a container is on its way to another state. One that starts after an exit may be in a
+/// loop of crashes, and so does not count.
+fn is_changing(container: &ServiceContainerView) -> bool {
+    container.state == "stopping" || container.state == "starting" && container.exit_code.is_none()
+}
+
+/// Shows the progress of a stop or a start. Returns when `lags` is true of no service, or when no
+/// container has been changing for too long. `what`: see [`look_again`].
 pub(super) async fn until_none_lags(
     cli: &mut CliContext<'_>,
     mut view: ProjectView,
     what: &str,
     lags: impl Fn(&ServiceView) -> bool,
 ) -> Result<ProjectView, CliError> {
-    let (mut progress, mut moving) = (Progress::default(), Instant::now());
-    while view.services.iter().any(&lags)
-        && moving.elapsed() < if view.blocked { BLOCKED_MAX } else { SILENCE_MAX }
-    {
+    let mut progress = Progress::default();
+    let mut last_change = Instant::now();
+    while view.services.iter().any(&lags) {
+        let patience = if view.blocked { BLOCKED_MAX } else { SILENCE_MAX };
+        if last_change.elapsed() >= patience {
+            break;
+        }
+
         let Some(next) = look_again(cli, &view.name, what).await? else { break };
         view = next;
         progress.show(&view, cli.terminal);
-        let is_moving = |it: &ServiceContainerView| {
-            it.state == "stopping" || it.state == "starting" && it.exit_code.is_none()
-        };
-        if view.services.iter().flat_map(|it| &it.containers).any(is_moving) {
-            moving = Instant::now();
+        if containers_of(&view).any(is_changing) {
+            last_change = Instant::now();
         }
     }
     progress.finish(cli.terminal);

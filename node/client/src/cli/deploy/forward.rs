@@ -48,6 +48,7 @@ pub(in crate::cli) struct ForwardArgs {
     on: Option<String>,
 }
 
+/// A port of this machine, and the port in the container that it leads to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PortPair {
     /// `None`: that of `--address`.
@@ -57,6 +58,7 @@ struct PortPair {
     remote: u16,
 }
 
+/// Reads `PORT`, `LOCAL:PORT` or `ADDRESS:LOCAL:PORT`. An empty `LOCAL` means any free port.
 fn parse_ports(text: &str) -> Result<PortPair, CliError> {
     let numbers = text.strip_suffix("/tcp").unwrap_or(text);
     let (local, remote) = numbers.rsplit_once(':').unwrap_or((numbers, numbers));
@@ -65,6 +67,7 @@ fn parse_ports(text: &str) -> Result<PortPair, CliError> {
         None => (Ok(None), local),
     };
     let local = if local.is_empty() { Ok(0) } else { local.parse() };
+
     match (address, local, remote.parse()) {
         (Ok(address), Ok(local), Ok(remote @ 1..)) => Ok(PortPair { address, local, remote }),
         _ => Err(CliError::new(Exit::Usage, format!("{text:?} is not a TCP port from 1 to 65535")).hint(
@@ -110,6 +113,7 @@ impl Destination {
         self.connect(request, no_input).await.map(drop).map_err(with_list_hint)
     }
 
+    /// Carries one local connection to `port` of the container, until it ends.
     async fn carry(&self, mut local: TcpStream, port: u16) -> Result<(), CliError> {
         let _ = local.set_nodelay(true);
         let (sender, input) = mpsc::channel(PIECES_AHEAD);
@@ -118,6 +122,7 @@ impl Destination {
             let (reader, writer) = local.split();
             relay(reader, sender, output, writer).await
         };
+
         let ended = carried.await;
         if ended.is_err() {
             // A reset, so that the program does not take a cut reply for a whole one.
@@ -127,7 +132,8 @@ impl Destination {
     }
 }
 
-/// Ends with the container's stream, or when the local program has gone.
+/// Copies bytes in both directions. Ends with the container's stream, or when the local program has
+/// gone.
 async fn relay(
     reader: impl AsyncRead + Unpin,
     sender: mpsc::Sender<InputView>,
@@ -142,6 +148,7 @@ async fn relay(
     }
 }
 
+/// Copies the local program's bytes to the container.
 async fn send(mut reader: impl AsyncRead + Unpin, sender: mpsc::Sender<InputView>) -> io::Result<()> {
     let mut buffer = vec![0; PIECE_BYTES];
     loop {
@@ -153,6 +160,7 @@ async fn send(mut reader: impl AsyncRead + Unpin, sender: mpsc::Sender<InputView
     }
 }
 
+/// Copies the container's bytes to the local program. An empty piece marks their regular end.
 async fn receive(mut output: Watch<OutputView>, mut writer: impl AsyncWrite + Unpin) -> Result<(), CliError> {
     let failed = |why: &str| CliError::new(Exit::Failed, why);
     let mut is_complete = false;
@@ -162,6 +170,7 @@ async fn receive(mut output: Watch<OutputView>, mut writer: impl AsyncWrite + Un
             OutputView::Lost { why, .. } => return Err(failed(&why)),
             OutputView::Exit { .. } => continue,
         };
+
         let bytes = BASE64.decode(data.as_bytes()).map_err(|_| failed("the node sent unreadable data"))?;
         is_complete = bytes.is_empty();
         let written = if is_complete { writer.shutdown().await } else { writer.write_all(&bytes).await };
@@ -173,8 +182,12 @@ async fn receive(mut output: Watch<OutputView>, mut writer: impl AsyncWrite + Un
     if is_complete { Ok(()) } else { Err(failed("the node has ended the connection")) }
 }
 
+/// Returns the listener with its real address, which has a port even if `address` has none.
+/// `remote` is only for the hint.
 async fn listen(address: SocketAddr, remote: u16) -> Result<(TcpListener, SocketAddr), CliError> {
-    let bound = TcpListener::bind(address).await.and_then(|it| it.local_addr().map(|address| (it, address)));
+    let bound = TcpListener::bind(address)
+        .await
+        .and_then(|listener| listener.local_addr().map(|address| (listener, address)));
     bound.map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::AddrNotAvailable => "name an address of this machine".to_owned(),
@@ -186,11 +199,13 @@ async fn listen(address: SocketAddr, remote: u16) -> Result<(TcpListener, Socket
     })
 }
 
-/// Takes the names from the start of the line, and leaves its ports.
+/// Reads the container, or the project and its service, from the start of the line. Leaves only the
+/// ports in `args.ports`.
 async fn destination(cli: &mut CliContext<'_>, args: &mut ForwardArgs) -> Result<Destination, CliError> {
     let mut name = args.name.clone();
     let mut project = None;
     if args.index.is_some() || means_a_project(cli, Some(&name)).await? {
+        // After a project's name, clap has taken the service for the first port.
         args.ports.insert(0, name);
         let own = take_project(cli, &mut args.ports).await?;
         if args.ports.len() < 2 {
@@ -209,12 +224,14 @@ async fn destination(cli: &mut CliContext<'_>, args: &mut ForwardArgs) -> Result
 pub(in crate::cli) async fn forward(cli: &mut CliContext<'_>, mut args: ForwardArgs) -> Result<(), CliError> {
     let destination = destination(cli, &mut args).await?;
     let name = &destination.name;
-    if args.ports.len() > 1 && destination.project.is_none() && parse_ports(&args.ports[0]).is_err() {
+    let names_a_service = args.ports.len() > 1 && parse_ports(&args.ports[0]).is_err();
+    if names_a_service && destination.project.is_none() {
         return Err(CliError::new(Exit::Failed, format!("there is no project {name:?}")).hint("longshore ls"));
     }
     let pairs: Vec<PortPair> = args.ports.iter().map(|text| parse_ports(text)).collect::<Result<_, _>>()?;
     destination.check(pairs[0].remote).await?;
 
+    // Each listener becomes a stream of connections, paired with their port in the container.
     let mut listeners = Vec::new();
     let mut lines = String::new();
     let mut is_public = false;
@@ -223,7 +240,8 @@ pub(in crate::cli) async fn forward(cli: &mut CliContext<'_>, mut args: ForwardA
             listen(SocketAddr::new(address.unwrap_or(args.address), local), remote).await?;
         is_public |= !address.ip().is_loopback();
         lines += &format!("{address} -> {name}:{remote}\n");
-        listeners.push(stream::poll_fn(move |cx| listener.poll_accept(cx).map(|it| Some((it, remote)))));
+        listeners
+            .push(stream::poll_fn(move |cx| listener.poll_accept(cx).map(|local| Some((local, remote)))));
     }
     if is_public {
         let warning = format!("warning: other machines can use {name} with your rights\n");

@@ -19,6 +19,7 @@ pub(in crate::cli) fn hint_at_hidden_service(args: &[OsString], root: &Command, 
     }
 }
 
+/// The word after `deploy`, if it names a subcommand.
 fn subcommand_of_deploy<'a>(args: &'a [OsString], root: &Command) -> Option<&'a str> {
     let mut scanner = ArgScanner { args, at: 1 };
     let deploy = scanner.subcommand(&[root]).filter(|command| command.get_name() == "deploy")?;

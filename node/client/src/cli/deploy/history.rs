@@ -9,6 +9,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::{self, Text, printable};
 use crate::cli::project_view::or_none;
 
+/// Prints the project's activity, of which `render` shows a part.
 pub(super) async fn show(
     cli: &mut CliContext<'_>,
     args: ProjectArgs,
@@ -23,84 +24,93 @@ fn time(unix_ms: Option<u64>) -> Text {
     or_none(unix_ms.map(output::time).unwrap_or_default())
 }
 
-/// The state of its automatic deploys, in lines.
+/// The state of a project's automatic deploys, in lines.
 pub(super) fn automation(view: &ActivityView) -> String {
-    let git = view.git.as_ref();
-    let lines = [
-        git.map(|it| {
-            format!(
-                "{} follows {} of {}, as {}",
-                view.project,
-                it.branch.as_deref().unwrap_or("the default branch"),
-                it.url,
-                it.user
-            )
-        }),
-        git.and_then(|it| it.error.as_ref()).map(|why| format!("its newest commit is not deployed: {why}")),
-        view.update_failure.as_ref().map(|why| format!("the last update has changed nothing: {why}")),
-        view.automation_waits.as_ref().map(|why| format!("automatic deploys wait: {why}")),
-    ];
-    lines.iter().flatten().map(|line| printable(line) + "\n").collect()
-}
-
-pub(super) fn deploys(view: &ActivityView, colour: bool) -> String {
-    let row = |it: &PastDeployView| {
-        let commit =
-            it.commit.as_ref().map(|it| format!("{it:.8}{}", if it.ends_with('+') { "+" } else { "" }));
-        let result = match it.result.as_str() {
-            "done" if !it.kept => "done, not kept".into(),
-            "done" => Text(it.result.clone(), Some(Color::Green)),
-            "rolled back" | "incomplete" => Text(it.result.clone(), Some(Color::Red)),
-            other => other.into(),
-        };
-        let [user, commit] = [it.user.clone(), commit].map(|text| or_none(text.unwrap_or_default()));
-        vec![
-            it.revision.to_string().into(),
-            time(Some(it.at_ms)),
-            user,
-            it.cause.as_str().into(),
-            commit,
-            result,
-            or_none(it.changed.join(", ")),
-        ]
-    };
-    let head = ["DEPLOY", "WHEN", "USER", "CAUSE", "COMMIT", "RESULT", "CHANGED"];
-    output::table(&head, view.deploys.iter().map(row).collect(), colour) + &automation(view)
-}
-
-pub(super) fn jobs(view: &ActivityView, colour: bool) -> String {
-    let job = |it: &ScheduledJobView| {
-        vec![
-            it.name.as_str().into(),
-            or_none(it.schedules.join(", ")),
-            if it.stopped { "stopped".into() } else { time(it.next_at_ms) },
-        ]
-    };
-    let run = |it: &OneOffView| {
-        let took =
-            it.started_at_ms.zip(it.ended_at_ms).map(|(from, to)| output::span(to.saturating_sub(from)));
-        let color =
-            it.result.as_ref().map(|_| if it.exit_code == Some(0) { Color::Green } else { Color::Red });
-        let [node, took] = [it.node.clone(), took].map(|text| or_none(text.unwrap_or_default()));
-        let result = Text(printable(it.result.as_ref().unwrap_or(&it.state)), color);
-        vec![
-            it.number.to_string().into(),
-            it.service.as_str().into(),
-            it.trigger.as_str().into(),
-            time(it.started_at_ms.or(it.due_at_ms)),
-            node,
-            took,
-            result,
-        ]
-    };
-    let jobs = match view.jobs.is_empty() {
-        true => format!("{} has no jobs\n", view.project),
-        false => output::table(&["JOB", "SCHEDULE", "NEXT"], view.jobs.iter().map(job).collect(), colour),
-    };
-    let head = ["RUN", "OF", "BY", "WHEN", "ON", "TOOK", "RESULT"];
-    if view.runs.is_empty() {
-        jobs
-    } else {
-        jobs + "\n" + &output::table(&head, view.runs.iter().map(run).collect(), colour)
+    let mut lines = Vec::new();
+    if let Some(git) = &view.git {
+        let branch = git.branch.as_deref().unwrap_or("the default branch");
+        lines.push(format!("{} follows {branch} of {}, as {}", view.project, git.url, git.user));
+        if let Some(why) = &git.error {
+            lines.push(format!("its newest commit is not deployed: {why}"));
+        }
     }
+    if let Some(why) = &view.update_failure {
+        lines.push(format!("the last update has changed nothing: {why}"));
+    }
+    if let Some(why) = &view.automation_waits {
+        lines.push(format!("automatic deploys wait: {why}"));
+    }
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}
+
+/// The output of `longshore history`.
+pub(super) fn deploys(view: &ActivityView, colour: bool) -> String {
+    let head = ["DEPLOY", "WHEN", "USER", "CAUSE", "COMMIT", "RESULT", "CHANGED"];
+    output::table(&head, view.deploys.iter().map(deploy_row).collect(), colour) + &automation(view)
+}
+
+/// Keeps the `+` that marks a checkout with uncommitted changes.
+fn short_commit(commit: &str) -> String {
+    let mark = if commit.ends_with('+') { "+" } else { "" };
+    format!("{commit:.8}{mark}")
+}
+
+fn deploy_row(deploy: &PastDeployView) -> Vec<Text> {
+    let result = match deploy.result.as_str() {
+        "done" if !deploy.kept => "done, not kept".into(),
+        "done" => Text(deploy.result.clone(), Some(Color::Green)),
+        "rolled back" | "incomplete" => Text(deploy.result.clone(), Some(Color::Red)),
+        other => other.into(),
+    };
+    vec![
+        deploy.revision.to_string().into(),
+        time(Some(deploy.at_ms)),
+        or_none(deploy.user.clone().unwrap_or_default()),
+        deploy.cause.as_str().into(),
+        or_none(deploy.commit.as_deref().map(short_commit).unwrap_or_default()),
+        result,
+        or_none(deploy.changed.join(", ")),
+    ]
+}
+
+/// The output of `longshore jobs`: the schedules, and then the last runs.
+pub(super) fn jobs(view: &ActivityView, colour: bool) -> String {
+    let mut text = if view.jobs.is_empty() {
+        format!("{} has no jobs\n", view.project)
+    } else {
+        output::table(&["JOB", "SCHEDULE", "NEXT"], view.jobs.iter().map(job_row).collect(), colour)
+    };
+
+    if !view.runs.is_empty() {
+        let head = ["RUN", "OF", "BY", "WHEN", "ON", "TOOK", "RESULT"];
+        text += "\n";
+        text += &output::table(&head, view.runs.iter().map(run_row).collect(), colour);
+    }
+    text
+}
+
+fn job_row(job: &ScheduledJobView) -> Vec<Text> {
+    let next = if job.stopped { "stopped".into() } else { time(job.next_at_ms) };
+    vec![job.name.as_str().into(), or_none(job.schedules.join(", ")), next]
+}
+
+fn run_row(run: &OneOffView) -> Vec<Text> {
+    let took = match (run.started_at_ms, run.ended_at_ms) {
+        (Some(started), Some(ended)) => output::span(ended.saturating_sub(started)),
+        _ => String::new(),
+    };
+    let result = match &run.result {
+        Some(result) if run.exit_code == Some(0) => Text(printable(result), Some(Color::Green)),
+        Some(result) => Text(printable(result), Some(Color::Red)),
+        None => Text(printable(&run.state), None),
+    };
+    vec![
+        run.number.to_string().into(),
+        run.service.as_str().into(),
+        run.trigger.as_str().into(),
+        time(run.started_at_ms.or(run.due_at_ms)),
+        or_none(run.node.clone().unwrap_or_default()),
+        or_none(took),
+        result,
+    ]
 }

@@ -21,12 +21,13 @@ use super::follow;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 
-/// A folder that can return.
+/// A folder whose data can return from the node's copy to the user's own path.
 struct Return {
     /// As [`DeployFolder::path`].
     path: String,
     /// Where the node has the data.
     data: PathBuf,
+    /// The user's folder.
     local: PathBuf,
     /// Where the present content of `local` stays.
     former: PathBuf,
@@ -47,6 +48,7 @@ impl Return {
                 .failed(format!("{}: {error}", self.data.display()))
                 .hint("run the command as root"));
         }
+
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let is_mount_point =
             self.local.exists() && device(&self.local) != self.local.parent().and_then(device);
@@ -59,6 +61,7 @@ impl Return {
         Ok(())
     }
 
+    /// Where the copy is made, so that the user's path never has half of one.
     fn staged(&self) -> PathBuf {
         self.former.with_added_extension("incomplete")
     }
@@ -73,6 +76,8 @@ impl Return {
             let complaint = String::from_utf8_lossy(&copied.stderr);
             return Err(io::Error::other(complaint.lines().next().unwrap_or("cp has failed").to_owned()));
         }
+
+        // The folder may be missing, and `put_back` needs a former one.
         fs::create_dir_all(&self.local)?;
         fs::rename(&self.local, &self.former)?;
         fs::rename(&staged, &self.local)
@@ -84,7 +89,10 @@ impl Return {
         fs::rename(&self.former, &self.local)
     }
 
+    /// Copies the data, and has the node switch to the copy. If the node refuses, puts the user's
+    /// former folder back.
     async fn run(self, cli: &CliContext<'_>, project: &str) -> Result<(), CliError> {
+        // The blocking task must own `self`, and hands it back as `this`.
         let copied = Runtime::blocking(move || (self.copy(), self)).await;
         let (copied, this) = copied.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?;
         copied.map_err(|error| this.failed(error))?;
@@ -96,7 +104,9 @@ impl Return {
         );
         let client = cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
         let Err(error) = client.return_folder(project, &request).await else { return Ok(()) };
-        // The node has replaced its folder by a link if it has switched after all.
+
+        // Without an answer, the node may still switch. If it has switched despite its error, it
+        // has replaced its folder by a link. In both cases the copy must stay.
         if matches!(error, ClientError::Api { .. }) && !this.data.is_symlink() {
             this.put_back().map_err(|error| this.failed(error))?;
         }
@@ -104,6 +114,7 @@ impl Return {
     }
 }
 
+/// The folders whose data can return. Fails if one of the detached folders cannot.
 async fn plan(
     cli: &CliContext<'_>,
     project: &ProjectView,
@@ -112,6 +123,7 @@ async fn plan(
     let name = &project.name;
     let suffix = suffix_of_former_data();
     let all_projects = cli.client.list_projects().await?;
+
     let mut returns = Vec::new();
     for folder in request.folders.iter().filter(|folder| !folder.is_file) {
         let written = written_path(&folder.path);
@@ -137,10 +149,11 @@ async fn plan(
                 .failed("the project is not deployed")
                 .hint("first deploy it without --in-place"));
         }
-        let shares_it = |other: &StoreView| {
+
+        let uses_local_folder = |other: &StoreView| {
             other.node == store.node && Path::new(&other.location).starts_with(&planned.local)
         };
-        if let Some(other) = all_projects.iter().find(|other| other.stores.iter().any(shares_it)) {
+        if let Some(other) = all_projects.iter().find(|other| other.stores.iter().any(uses_local_folder)) {
             let error = planned.failed(format!("the project {} uses that folder", other.name));
             return Err(error.hint("leave out --in-place: the project's copy gets your changes"));
         }
@@ -192,6 +205,7 @@ pub(super) async fn return_folders(
         return Ok(());
     }
 
+    // No container may write to the data while it is copied.
     let stopping = cli.client.stop_project(name, &ServiceChoice { services: Vec::new() }).await?;
     follow::until_none_lags(cli, stopping, "stop", |service| !follow::has_stopped(service)).await?;
     for planned in returns {

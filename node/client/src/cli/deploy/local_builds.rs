@@ -25,18 +25,22 @@ use crate::cli::images::manifests::SavedImage;
 use crate::cli::images::{docker, push};
 use crate::cli::output::printable;
 
-/// The nodes of the fleet, and the names or ids of those that the project uses or is sent to.
+/// The nodes for which images may have to be built.
 struct Hosts {
     all: Vec<NodeView>,
+    /// The names or ids of the project's host, its standby, and the node of `--on`.
     own: Vec<String>,
 }
 
 impl Hosts {
+    /// The platforms of the hosts that may get the service, unless the service names a platform.
     fn platforms_for(&self, service: &compose::Service) -> BTreeSet<Platform> {
         let compose::Placement { node, labels, arch } = &service.placement;
-        if let Some(asked) = service.options.get("platform").and_then(|it| it.last()).or(arch.as_ref()) {
+        let platform_option = service.options.get("platform").and_then(|values| values.last());
+        if let Some(asked) = platform_option.or(arch.as_ref()) {
             return [Platform::new(asked)].into();
         }
+
         let is_called = |host: &NodeView, name: &String| [&host.name, &host.id].contains(&name);
         let fitting = self.all.iter().filter(|host| {
             node.iter().all(|name| is_called(host, name))
@@ -44,6 +48,8 @@ impl Hosts {
         });
         let own = fitting.clone().filter(|host| self.own.iter().any(|name| is_called(host, name)));
         let of_own = BTreeSet::from_iter(own.filter_map(push::platform_of));
+
+        // A single container stays on the project's own hosts. Several may spread over the fleet.
         let may_spread = matches!(service.copies, compose::Copies::Global | compose::Copies::Replicas(2..));
         if may_spread || of_own.is_empty() { fitting.filter_map(push::platform_of).collect() } else { of_own }
     }
@@ -53,13 +59,19 @@ fn names_of(build: &ServiceBuild) -> impl Iterator<Item = &String> {
     build.name.iter().chain(&build.build.tags)
 }
 
+/// Whether the build produces this image, under any of its names.
 fn makes(build: &ServiceBuild, image: &str) -> bool {
     names_of(build).any(|name| is_same_image(name, image))
 }
 
-/// It reads its context from standard input.
-fn build_command(variables: &Variables, planned: &ServiceBuild, platform: &Platform) -> Command {
-    let (mut command, build) = (docker::command(variables, "build"), &planned.build);
+/// The `docker build` for a planned build. It reads its context from standard input.
+fn build_command(
+    variables: &Variables,
+    planned: &ServiceBuild,
+    platform: &Platform,
+) -> Result<Command, CliError> {
+    let build = &planned.build;
+    let mut command = docker::command(variables, "build");
     command.arg(format!("--platform={platform}")).arg(format!("--file={}", build.dockerfile));
     command.args(BTreeSet::from_iter(names_of(planned)).iter().map(|name| format!("--tag={name}")));
     for (option, values) in [
@@ -71,28 +83,61 @@ fn build_command(variables: &Variables, planned: &ServiceBuild, platform: &Platf
     ] {
         command.args(values.iter().map(|value| format!("--{option}={value}")));
     }
+
+    // Secrets travel in variables, since every user can read the arguments of a process.
     for (number, secret) in build.secrets.iter().enumerate() {
         let variable = format!("LONGSHORE_BUILD_SECRET_{number}");
-        let value = BASE64.decode(secret.value.as_bytes()).expect("the plan has encoded it");
-        command
-            .arg(format!("--secret=id={},env={variable}", secret.id))
-            .env(variable, OsStr::from_bytes(&value));
+        let value =
+            BASE64.decode(secret.value.as_bytes()).map_err(|_| broken_plan("a secret is not in base64"))?;
+        command.arg(format!("--secret=id={},env={variable}", secret.id));
+        command.env(variable, OsStr::from_bytes(&value));
     }
-    command.envs((build.builder == Some(BuilderName::BuildKit)).then_some(("DOCKER_BUILDKIT", "1")));
-    command.args(build.no_cache.then_some("--no-cache")).args(build.pull.then_some("--pull"));
+
+    if build.builder == Some(BuilderName::BuildKit) {
+        command.env("DOCKER_BUILDKIT", "1");
+    }
+    if build.no_cache {
+        command.arg("--no-cache");
+    }
+    if build.pull {
+        command.arg("--pull");
+    }
     command.arg("-").stdin(Stdio::piped()).stdout(std::io::stderr());
-    command
+    Ok(command)
+}
+
+/// The error for what [`Builds`] rules out.
+fn broken_plan(why: &str) -> CliError {
+    CliError::new(Exit::Failed, format!("cannot build on this machine: {why}; this is a bug"))
 }
 
 fn run_build(mut command: Command, context: Packed, platform: &Platform) -> Result<(), CliError> {
     let mut child = command.spawn().map_err(docker::cannot_run)?;
-    let written = write_archive(context, child.stdin.take().expect("it is piped"));
+    let input = child.stdin.take().ok_or_else(|| broken_plan("Docker has no standard input"))?;
+    let written = write_archive(context, input);
     let status = child.wait().map_err(docker::cannot_run)?;
     written?;
-    status.success().then_some(()).ok_or_else(|| {
-        CliError::new(Exit::Failed, format!("`docker build --platform {platform}` has failed"))
-            .hint("nothing was deployed; see Docker's output above. `--build` alone builds on the hosts")
-    })
+
+    if !status.success() {
+        return Err(CliError::new(Exit::Failed, format!("`docker build --platform {platform}` has failed"))
+            .hint("nothing was deployed; see Docker's output above. `--build` alone builds on the hosts"));
+    }
+    Ok(())
+}
+
+/// An image in this machine's engine.
+#[derive(Clone, PartialEq)]
+struct LocalImage {
+    build: ServiceBuild,
+    platform: Platform,
+}
+
+/// An image that this command has sent to the fleet.
+struct PushedImage {
+    build: ServiceBuild,
+    platforms: BTreeSet<Platform>,
+    /// Its name in the fleet, with its digest.
+    pinned: String,
 }
 
 /// The local builds of one deploy.
@@ -101,9 +146,8 @@ pub(super) struct LocalBuilds {
     project: String,
     is_dry_run: bool,
     /// What each name in this machine's engine stands for at the moment.
-    built: BTreeMap<Option<String>, (ServiceBuild, Platform)>,
-    /// Each with its name and digest in the fleet.
-    pushed: Vec<(ServiceBuild, BTreeSet<Platform>, String)>,
+    built: BTreeMap<Option<String>, LocalImage>,
+    pushed: Vec<PushedImage>,
 }
 
 impl LocalBuilds {
@@ -111,7 +155,8 @@ impl LocalBuilds {
         Self { project: project.name.clone(), is_dry_run, ..Self::default() }
     }
 
-    /// Replaces the builds of the project by their images. `on`: the node that `--on` names.
+    /// Builds and pushes all images of the project, and changes its services to run those instead
+    /// of building. `on`: the node that `--on` names.
     pub(super) async fn replace_builds(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -119,31 +164,50 @@ impl LocalBuilds {
         known: Option<&ProjectView>,
         on: Option<&String>,
     ) -> Result<(), CliError> {
-        let own = known.iter().flat_map(|it| it.host.iter().chain(&it.standby)).chain(on).cloned().collect();
-        let (hosts, source) = (Hosts { all: cli.client.list_nodes().await?.nodes, own }, project.clone());
-        let (mut packer, mut builds) =
-            (Packer::new(&source, None, u64::MAX, false), Builds::new(&source, true));
+        let own =
+            known.iter().flat_map(|view| view.host.iter().chain(&view.standby)).chain(on).cloned().collect();
+        let hosts = Hosts { all: cli.client.list_nodes().await?.nodes, own };
+
+        // The plans refer to the services as they were, while the loop changes them.
+        let original = project.clone();
+        let mut packer = Packer::without_sending(&original, None, u64::MAX);
+        let mut builds = Builds::forced(&original);
         for (name, service) in &mut project.services {
             let place = format!("{}: service {name}", service.place);
-            let at = |error: CliError| CliError { message: format!("{place}: {}", error.message), ..error };
+            let with_place =
+                |error: CliError| CliError { message: format!("{place}: {}", error.message), ..error };
+
             let mut plan = ServiceRequest { name: name.clone(), ..ServiceRequest::default() };
             plan.container.options = service.options.clone();
-            builds.add(cli, &mut packer, service, &mut plan).await.map_err(at)?;
+            builds.add(cli, &mut packer, service, &mut plan).await.map_err(with_place)?;
             let platforms = hosts.platforms_for(service);
-            self.replace_in(cli, &packer, service, plan, &platforms).await.map_err(at)?;
+            self.replace_in(cli, &packer, service, plan, &platforms).await.map_err(with_place)?;
         }
-        for (image, _) in project.services.values_mut().flat_map(|it| &mut it.routine.pre_start) {
-            let built =
-                self.pushed.iter().find(|(build, ..)| image.as_ref().is_some_and(|it| makes(build, it)));
-            *image = built.map(|(.., pinned)| pinned.clone()).or(image.take());
-        }
+        self.replace_in_hooks(project);
+
         project.builders.clear();
         project.notes.extend(packer.into_notes());
-        let note = "a dry run builds nothing, so each image of `--build local` counts as new";
-        project.notes.extend(self.is_dry_run.then(|| note.to_owned()));
+        if self.is_dry_run {
+            let note = "a dry run builds nothing, so each image of `--build local` counts as new";
+            project.notes.push(note.to_owned());
+        }
         Ok(())
     }
 
+    /// A `pre_start` hook may name an image that a service builds.
+    fn replace_in_hooks(&self, project: &mut Project) {
+        for (image, _hook) in project.services.values_mut().flat_map(|service| &mut service.routine.pre_start)
+        {
+            if let Some(image) = image
+                && let Some(pushed) = self.pushed.iter().find(|pushed| makes(&pushed.build, image))
+            {
+                image.clone_from(&pushed.pinned);
+            }
+        }
+    }
+
+    /// Builds the images that the service mounts, and then its own. Puts their pinned names into
+    /// the service. `plan` has the builds.
     async fn replace_in(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -162,17 +226,22 @@ impl LocalBuilds {
                 *mount = mount.replace(&format!("{IMAGE_MOUNT}{image},"), &format!("{IMAGE_MOUNT}{pinned},"));
             }
         }
+
         if let Some(own) = plan.build {
-            service.options.extend(own.build.platform.clone().map(|it| ("platform".to_owned(), vec![it])));
+            if let Some(platform) = &own.build.platform {
+                service.options.insert("platform".to_owned(), vec![platform.clone()]);
+            }
             chain.push(own);
             service.image = Some(self.provide(cli, packer, &chain, platforms, &plan.name).await?);
-            (service.build, service.pull_after_ms) = (None, None);
+            service.build = None;
+            service.pull_after_ms = None;
             service.options.remove("pull");
         }
         Ok(())
     }
 
-    /// Runs these builds, and pushes the image of the last. Returns its name with its digest.
+    /// Runs the builds of `chain` for each platform, and pushes the image of the last. Returns its
+    /// name with its digest. `owner` becomes a part of that name.
     async fn provide(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -181,7 +250,7 @@ impl LocalBuilds {
         platforms: &BTreeSet<Platform>,
         owner: &str,
     ) -> Result<String, CliError> {
-        let last = chain.last().expect("a chain ends with its own build");
+        let last = chain.last().ok_or_else(|| broken_plan("an image has no build"))?;
         let asked = last.build.platform.as_deref().map(Platform::new);
         let platforms = asked.map_or_else(|| platforms.clone(), |platform| [platform].into());
         if platforms.is_empty() {
@@ -191,13 +260,16 @@ impl LocalBuilds {
             )
             .hint("see `longshore node ls`, or give the service a `platform`"));
         }
-        if let Some((.., pinned)) = self.pushed.iter().find(|it| it.0 == *last && it.1 == platforms) {
-            return Ok(pinned.clone());
+
+        let is_same = |pushed: &&PushedImage| pushed.build == *last && pushed.platforms == platforms;
+        if let Some(pushed) = self.pushed.iter().find(is_same) {
+            return Ok(pushed.pinned.clone());
         }
         let name = format!("{}:{LOCAL_BUILD_TAG}", local_build_repository(&self.project, owner));
         if self.is_dry_run {
             return Ok(format!("{name}@{}", Sha256([0; 32])));
         }
+
         let mut images = Vec::new();
         for platform in &platforms {
             for build in chain {
@@ -206,10 +278,11 @@ impl LocalBuilds {
             images.push(save(&cli.terminal.variables, last, platform).await?);
         }
         let pinned = push::send(cli, &name, images, Some(self.project.clone())).await?.image;
-        self.pushed.push((last.clone(), platforms, pinned.clone()));
+        self.pushed.push(PushedImage { build: last.clone(), platforms, pinned: pinned.clone() });
         Ok(pinned)
     }
 
+    /// Runs one build, unless this machine's engine still has its result under its name.
     async fn build(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -218,20 +291,22 @@ impl LocalBuilds {
         platform: &Platform,
     ) -> Result<(), CliError> {
         let platform = build.build.platform.as_deref().map_or_else(|| platform.clone(), Platform::new);
-        let wanted = (build.clone(), platform.clone());
-        if self.built.insert(build.name.clone(), wanted.clone()) == Some(wanted) {
+        let wanted = LocalImage { build: build.clone(), platform: platform.clone() };
+        if self.built.get(&build.name) == Some(&wanted) {
             return Ok(());
         }
+        self.built.insert(build.name.clone(), wanted);
         let name = printable(build.name.as_deref().unwrap_or_default());
         cli.terminal.report(&format!("building {name} for {platform} on this machine\n"));
-        let command = build_command(&cli.terminal.variables, build, &platform);
-        let context = packer.source_of(&build.build.context).expect("the plan has packed it").clone();
+        let command = build_command(&cli.terminal.variables, build, &platform)?;
+        let context = packer.source_of(&build.build.context).cloned();
+        let context = context.ok_or_else(|| broken_plan("a context was not packed"))?;
         Runtime::blocking(move || run_build(command, context, &platform)).await.map_err(docker::cannot_run)?
     }
 
     /// Removes the pushed names, so that the images go once the project no longer needs them.
     pub(super) async fn release(self, cli: &mut CliContext<'_>) {
-        for (.., name) in self.pushed {
+        for PushedImage { pinned: name, .. } in self.pushed {
             let removal = ImageRemoval { name, untag: true, session: Some(self.project.clone()) };
             if let Err(error) = cli.client.remove_stored_image(&removal).await {
                 let name = removal.name;
@@ -241,6 +316,7 @@ impl LocalBuilds {
     }
 }
 
+/// Reads the image of a finished build from this machine's engine.
 async fn save(
     variables: &Variables,
     build: &ServiceBuild,

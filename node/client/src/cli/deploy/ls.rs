@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use longshore_api::types::ProjectView;
 
+use super::protection;
 use crate::cli::args::ListArgs;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
@@ -20,7 +21,11 @@ pub(in crate::cli) struct LsArgs {
 }
 
 pub(in crate::cli) async fn ls(cli: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
-    match show_projects(cli, args).await {
+    let shown = match &args.project {
+        Some(name) => show_project(cli, name, args.list).await,
+        None => show_all_projects(cli, args.list).await,
+    };
+    match shown {
         Err(error) if error.exit == Exit::NoQuorum => {
             for way in ways_back(&cli.client).await {
                 cli.terminal.report(&format!("{way}\n"));
@@ -33,31 +38,36 @@ pub(in crate::cli) async fn ls(cli: &mut CliContext<'_>, args: LsArgs) -> Result
     }
 }
 
-async fn show_projects(cli: &mut CliContext<'_>, LsArgs { project, list }: LsArgs) -> Result<(), CliError> {
-    let lines =
-        |names: &mut dyn Iterator<Item = &String>| names.map(|name| format!("{name}\n")).collect::<String>();
-    if let Some(name) = project {
-        let view = present_or_last_known(cli, &name).await?;
-        let has_line = !list.quiet && !output::is_json(list.format) && !view.stale;
-        let line = if has_line { super::protection::line(&cli.client, &name).await } else { String::new() };
-        match list.quiet {
-            true => {
-                cli.print(&lines(&mut view.services.iter().flat_map(|it| &it.containers).map(|it| &it.name)))?
-            }
-            false => cli.show(list.format, &view, |view, colour| containers(view, colour) + &line)?,
+async fn show_project(cli: &mut CliContext<'_>, name: &str, list: ListArgs) -> Result<(), CliError> {
+    let view = present_or_last_known(cli, name).await?;
+    if list.quiet {
+        let all = view.services.iter().flat_map(|service| &service.containers);
+        cli.print(&String::from_iter(all.map(|container| format!("{}\n", container.name))))?;
+    } else {
+        let mut host_loss = String::new();
+        if !output::is_json(list.format) && !view.stale {
+            host_loss = protection::host_loss_line(&cli.client, name).await;
         }
-        return check_current(&[view]);
+        cli.show(list.format, &view, |view, colour| containers(view, colour) + &host_loss)?;
     }
+    check_current(&[view])
+}
+
+async fn show_all_projects(cli: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
     let views = cli.client.list_projects().await?;
-    let has_table = !list.quiet && !output::is_json(list.format) && !views.is_empty();
-    let losses = if has_table { super::protection::host_losses(&cli.client).await } else { BTreeMap::new() };
-    match list.quiet {
-        true => cli.print(&lines(&mut views.iter().map(|view| &view.name)))?,
-        false => cli.show(list.format, &views, |views, colour| projects(views, &losses, colour))?,
+    if list.quiet {
+        cli.print(&String::from_iter(views.iter().map(|view| format!("{}\n", view.name))))?;
+    } else {
+        let mut losses = BTreeMap::new();
+        if !output::is_json(list.format) && !views.is_empty() {
+            losses = protection::host_losses(&cli.client).await;
+        }
+        cli.show(list.format, &views, |views, colour| projects(views, &losses, colour))?;
     }
     check_current(&views)
 }
 
+/// Without a majority, the list of all projects still has what the node last knew.
 async fn present_or_last_known(cli: &CliContext<'_>, name: &str) -> Result<ProjectView, CliError> {
     match cli.client.inspect_project(name).await.map_err(CliError::from) {
         Err(error) if error.exit == Exit::NoQuorum => {
@@ -68,6 +78,7 @@ async fn present_or_last_known(cli: &CliContext<'_>, name: &str) -> Result<Proje
     }
 }
 
+/// A stale listing is printed, but exits like a command that has found no majority.
 fn check_current(views: &[ProjectView]) -> Result<(), CliError> {
     if views.iter().any(|view| view.stale) { Err(CliError::quiet(Exit::NoQuorum)) } else { Ok(()) }
 }

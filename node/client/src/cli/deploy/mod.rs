@@ -30,37 +30,31 @@ mod request;
 mod secrets;
 mod service_names;
 mod short_forms;
+mod up;
 mod web;
 
 use clap::{Args, Subcommand};
-use longshore_compose::Failover;
-use longshore_compose::{Input, Project};
 
 pub(super) use self::compose::{ComposeArgs, compose, refusal, typed_line};
 pub(super) use self::config::{ConfigArgs, config};
 pub(super) use self::daily::ProjectVerb;
 use self::daily::{Change, ChangeArgs};
-use self::data_notes::DataNotes;
 pub(super) use self::forward::{ForwardArgs, forward};
 pub(super) use self::hand_back::{HandBackArgs, hand_back};
 pub(super) use self::hidden_service::hint_at_hidden_service;
-use self::local_builds::LocalBuilds;
 pub(super) use self::logs::{LogsArgs, logs};
 pub(super) use self::ls::{LsArgs, ls};
 use self::remove::RemoveOptions;
 pub(super) use self::remove::{DownArgs, down};
 pub(super) use self::service_names::{copy, remove_containers, resize, stats};
 pub(super) use self::short_forms::{exec, ps, restart, start, stop};
-use super::args::{Format, FormatArgs};
+pub(super) use self::up::{up, what_if};
+use super::args::FormatArgs;
 use super::cli_context::CliContext;
-use super::error::{CliError, Exit};
-use super::output::printable;
-use super::project_lookup::find;
+use super::error::CliError;
 use super::project_source::SourceArgs;
-use super::{project_origin, project_view};
-use longshore_api::types::*;
 
-/// The value of `--build` for this machine.
+/// The value of `--build` that means this machine.
 const LOCAL: &str = "local";
 
 #[derive(Debug, Args)]
@@ -221,6 +215,7 @@ Examples:
     Verb(ProjectVerb),
 }
 
+/// Reads `SERVICE=NUMBER`.
 fn scale(text: &str) -> Result<(String, u32), &'static str> {
     let parsed = text.split_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
     parsed.ok_or("write a service and a number, such as web=3")
@@ -243,205 +238,4 @@ pub(super) async fn deploy(cli: &mut CliContext<'_>, args: DeployArgs) -> Result
         }
         Some(DeployCommand::Rm { project, options }) => remove::remove(cli, &project, options).await,
     }
-}
-
-/// `local` after `--build` names a service if the project has such a one, and else this machine.
-fn load_with_builder(mut input: Input, args: &mut UpArgs) -> Result<Project, String> {
-    let loaded = longshore_compose::load(&input).map_err(|error| error.to_string());
-    if args.build != Some(None) || args.services.iter().all(|name| name != LOCAL) {
-        return loaded;
-    }
-    if let Ok(mut project) = loaded {
-        project.notes.push("`local` is a service here; `--build=local` builds on this machine".to_owned());
-        return Ok(project);
-    }
-    input.services.retain(|name| name != LOCAL);
-    let project = longshore_compose::load(&input).map_err(|error| error.to_string())?;
-    if project.services.keys().chain(&project.others).any(|name| name == LOCAL) {
-        return loaded;
-    }
-    (args.services, args.build) = (input.services, Some(Some(LOCAL.to_owned())));
-    Ok(project)
-}
-
-fn load(cli: &mut CliContext<'_>, args: &mut UpArgs) -> Result<Project, CliError> {
-    let input = Input {
-        services: args.services.clone(),
-        skips_dependencies: args.no_deps,
-        replicas: args.scale.iter().cloned().collect(),
-        profiles: args.profiles.clone(),
-        ignore: args.ignore.clone(),
-        routes_from_labels: args.routes_from_labels,
-        root: args.within.clone(),
-        ..args.source.input(cli.terminal)?
-    };
-    placeholders::check(&input)?;
-    let project = load_with_builder(input, args).map_err(|why| CliError::new(Exit::Usage, why))?;
-    config::check_schedules(&project).map(|()| project)
-}
-
-pub(super) async fn up(cli: &mut CliContext<'_>, mut args: UpArgs) -> Result<(), CliError> {
-    let project = load(cli, &mut args)?;
-    Box::pin(roll_out(cli, project, args)).await
-}
-
-/// Deploys a project that has been read, and shows the result.
-async fn roll_out(cli: &mut CliContext<'_>, project: Project, args: UpArgs) -> Result<(), CliError> {
-    let (format, dry_run, detach) = (args.format.format, args.dry_run, args.detach && !args.wait);
-    let has_plain_failover = project.protection.has_plain_failover;
-    let begun = Box::pin(put_on_record(cli, project, args)).await?;
-    conclude(cli, &begun, format, (dry_run, detach)).await?;
-    if !dry_run && !detach {
-        protection::report(cli, &begun.project, has_plain_failover).await;
-    }
-    Ok(())
-}
-
-/// The result has the notes that the user has yet to see.
-async fn put_on_record(
-    cli: &mut CliContext<'_>,
-    project: Project,
-    args: UpArgs,
-) -> Result<DeployView, CliError> {
-    let (format, detach) = (args.format.format, args.detach && !args.wait);
-    let mut local = LocalBuilds::new(&project, args.dry_run);
-    let mut data_notes = DataNotes::new(args.yes);
-    let begun = Box::pin(begin(cli, project, args, &mut local, &mut data_notes)).await;
-    local.release(cli).await;
-
-    let mut begun = begun?;
-    data_notes.remove_printed(&mut begun, format, detach);
-    Ok(begun)
-}
-
-pub(super) async fn what_if(
-    cli: &mut CliContext<'_>,
-    mut args: UpArgs,
-    limits: &WhatIfQuery,
-) -> Result<WhatIfReport, CliError> {
-    let mut project = load(cli, &mut args)?;
-    let mut local = LocalBuilds::new(&project, true);
-    let mut data_notes = DataNotes::new(args.yes);
-    let args = UpArgs { dry_run: true, ..args };
-    let request = prepare(cli, &mut project, args, &mut local, &mut data_notes).await;
-    local.release(cli).await;
-    cli.client
-        .what_if_deploy(&project.name, limits, &request?)
-        .await
-        .map_err(|error| request::located(error, &project))
-}
-
-/// Puts the deploy on record.
-async fn begin(
-    cli: &mut CliContext<'_>,
-    mut project: Project,
-    args: UpArgs,
-    local: &mut LocalBuilds,
-    data_notes: &mut DataNotes,
-) -> Result<DeployView, CliError> {
-    let returns_folders = args.in_place;
-    let takes_a_point = !args.no_point;
-    let settings = protection::settings_for(&cli.client, &project.protection).await?;
-    let mut request = prepare(cli, &mut project, args, local, data_notes).await?;
-    if returns_folders {
-        Box::pin(in_place::return_folders(cli, &project.name, &mut request)).await?;
-    }
-    let mut order = DeployOrder::new(request);
-    order.routes = web::route_options(&project);
-    order.settings = settings;
-    order.point_first = takes_a_point;
-    let mut begun = data_notes
-        .deploy(cli, &project.name, order)
-        .await
-        .map_err(|error| request::located(error, &project))?;
-    begun.notes.splice(..0, project.notes);
-    Ok(begun)
-}
-
-/// Sends all that the deploy needs, and adds to the project's notes.
-async fn prepare(
-    cli: &mut CliContext<'_>,
-    project: &mut Project,
-    args: UpArgs,
-    local: &mut LocalBuilds,
-    data_notes: &mut DataNotes,
-) -> Result<DeployRequest, CliError> {
-    let known = find(&cli.client, &project.name).await?;
-    if matches!(args.build, Some(Some(_))) {
-        local.replace_builds(cli, project, known.as_ref(), args.on.as_ref()).await?;
-    }
-    let (mut services, notes) =
-        request::services(cli, project, known.as_ref(), !args.dry_run, args.build.is_some()).await?;
-    if args.within.is_none() {
-        let host = prebuilt::BuildHost::new(&project.name, known.as_ref(), false);
-        let rebuilds = args.build.is_some() && !args.dry_run;
-        Box::pin(prebuilt::use_images(cli, host, &mut services, rebuilds)).await?;
-    }
-    for service in &mut services {
-        service.recreate =
-            args.force_recreate && (args.services.is_empty() || args.services.contains(&service.name));
-        request::drop_absent_needs(service, project, known.as_ref());
-    }
-    let mut git = args.within.is_none().then(|| project_origin::checkout(&project.folder)).flatten();
-    // Nodes before release 0.18.0 know neither this endpoint nor that field.
-    if git.is_some() && cli.client.fleet_identity().await.is_err() {
-        git = None;
-    }
-    let UpArgs { take_over, prune, dry_run, on, move_without_data, .. } = args;
-    let mut request = DeployRequest {
-        origin: project_origin::origin(&project.folder),
-        take_over,
-        services,
-        prune: prune || project.removes_orphans,
-        keep: project.others.iter().cloned().collect(),
-        compose: request::compose_project(project),
-        failover: match project.failover {
-            Failover::Auto => ProjectFailover::Auto,
-            Failover::After(time) => ProjectFailover::AfterMs(time.as_millis() as u64),
-            Failover::Manual => ProjectFailover::Manual,
-        },
-        dry_run,
-        on,
-        move_without_data,
-        git,
-        ..DeployRequest::default()
-    };
-    let detached = match args.within {
-        // All files of a fresh checkout look changed, so the host compares commits by content.
-        Some(_) => folders::Detached::Ignore,
-        None if move_without_data => folders::Detached::Ignore,
-        None if args.in_place => folders::Detached::Return,
-        None => folders::Detached::Update,
-    };
-    let of_folders = folders::add(cli, (project, known.as_ref()), &mut request, detached, data_notes)
-        .await
-        .map_err(|error| request::located(error, project))?;
-    project.notes.extend(notes.into_iter().chain(of_folders));
-    Ok(request)
-}
-
-/// Shows what a deploy changes, and waits for its end.
-async fn conclude(
-    cli: &mut CliContext<'_>,
-    begun: &DeployView,
-    format: Format,
-    (dry_run, detach): (bool, bool),
-) -> Result<(), CliError> {
-    if format == Format::Table || !(dry_run || detach) {
-        begun.notes.iter().for_each(|note| cli.terminal.report(&format!("note: {}\n", printable(note))));
-    }
-    if dry_run || detach {
-        return cli.show(format, begun, |begun, colour| {
-            project_view::changes(begun, colour) + &project_view::not_waited(begun, dry_run)
-        });
-    }
-    if !begun.changes.is_empty() {
-        cli.terminal.report(&project_view::changes(begun, cli.terminal.stderr_colour));
-    }
-    let ended = follow::until_ended(cli, begun).await?;
-    if ended.state == ProjectState::Deployed {
-        Box::pin(super::images::copies::wait_for_project(cli, &ended.name)).await;
-    }
-    cli.show(format, &ended, project_view::services)?;
-    follow::verdict(&ended, &mut |text| cli.terminal.report(text))
 }

@@ -14,45 +14,75 @@ use crate::cli::cli_context::CliContext;
 use crate::cli::error::CliError;
 use longshore_api::types::*;
 
-/// Packs each folder once, and gathers notes.
+/// Packs the files and folders that a deploy sends, each only once, and gathers notes for the user.
 pub(super) struct Packer<'a> {
     project: &'a Project,
     writable: Vec<Writable>,
+    /// The most bytes of an archive.
     limit: u64,
+    /// Otherwise the files are only read, for their digests.
     sends: bool,
+    /// What was packed, each with its result.
     packed: Vec<(Packed, Archive)>,
     notes: BTreeSet<String>,
 }
 
-/// As `docker run -v` takes it.
+/// The mount as `docker run -v` takes it: `[SOURCE:]TARGET[:MODES]`.
 fn volume_text(source: Option<&str>, mount: &Mount) -> String {
-    let modes = mount.modes.iter().map(String::as_str).filter(|_| source.is_some());
-    let modes = mount.read_only.then_some("ro").into_iter().chain(modes).collect::<Vec<_>>().join(",");
-    let parts =
-        source.into_iter().chain([mount.target.as_str()]).chain(Some(&*modes).filter(|it| !it.is_empty()));
-    parts.collect::<Vec<_>>().join(":")
+    let mut text = mount.target.clone();
+    let mut modes = Vec::new();
+    if mount.read_only {
+        modes.push("ro");
+    }
+    if let Some(source) = source {
+        text = format!("{source}:{text}");
+        modes.extend(mount.modes.iter().map(String::as_str));
+    }
+
+    let modes = modes.join(",");
+    if modes.is_empty() { text } else { format!("{text}:{modes}") }
 }
 
-/// The targets of the service's other mounts within `target`, and whether each is a file.
+/// The targets of the service's other mounts within `target`, and whether each is a file. A folder
+/// that is sent must contain them, since Docker cannot create them in a read-only mount.
 fn mount_points(service: &compose::Service, target: &str) -> Vec<(PathBuf, bool)> {
-    let is_file = |mount: &Mount| matches!(&mount.source, Source::Local { path, .. } if path.is_file());
-    let mounts = service.mounts.iter().map(|mount| (mount.target.as_str(), is_file(mount)));
-    let grants = service.secrets.iter().chain(&service.configs).map(|grant| (grant.target.as_str(), true));
-    let tmpfs = service
-        .options
-        .get("tmpfs")
-        .into_iter()
-        .flatten()
-        .filter_map(|it| Some((it.split(':').next()?, false)));
-    let inside = |(other, is_file)| Some((Path::new(other).strip_prefix(target).ok()?.to_owned(), is_file));
-    mounts.chain(grants).chain(tmpfs).filter(|(other, _)| *other != target).filter_map(inside).collect()
+    let mut points = Vec::new();
+    let mut add = |other: &str, is_file: bool| {
+        if other != target
+            && let Ok(below) = Path::new(other).strip_prefix(target)
+        {
+            points.push((below.to_owned(), is_file));
+        }
+    };
+
+    for mount in &service.mounts {
+        let is_file = matches!(&mount.source, Source::Local { path, .. } if path.is_file());
+        add(&mount.target, is_file);
+    }
+    for secret_or_config in service.secrets.iter().chain(&service.configs) {
+        add(&secret_or_config.target, true);
+    }
+    for folder in tmpfs_targets(service) {
+        add(folder, false);
+    }
+    points
+}
+
+/// Where the service has a tmpfs. Each option is `TARGET[:OPTIONS]`.
+pub(super) fn tmpfs_targets(service: &compose::Service) -> impl Iterator<Item = &str> {
+    service.options.get("tmpfs").into_iter().flatten().filter_map(|option| option.split(':').next())
 }
 
 impl<'a> Packer<'a> {
-    /// `limit`: the most bytes of an archive. `sends`: otherwise files are only read.
-    pub(super) fn new(project: &'a Project, known: Option<&'a ProjectView>, limit: u64, sends: bool) -> Self {
+    /// `known`: the project as it is deployed. `limit`: the most bytes of an archive.
+    pub(super) fn new(project: &'a Project, known: Option<&'a ProjectView>, limit: u64) -> Self {
         let writable = writable(project, known);
-        Self { project, writable, limit, sends, packed: Vec::new(), notes: BTreeSet::new() }
+        Self { project, writable, limit, sends: true, packed: Vec::new(), notes: BTreeSet::new() }
+    }
+
+    /// Like [`Self::new`], but the files are only read.
+    pub(super) fn without_sending(project: &'a Project, known: Option<&'a ProjectView>, limit: u64) -> Self {
+        Self { sends: false, ..Self::new(project, known, limit) }
     }
 
     pub(super) fn note(&mut self, note: String) {
@@ -88,16 +118,20 @@ impl<'a> Packer<'a> {
         service: &compose::Service,
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
-        (request.scratch, request.unsaved) = (service.scratch.clone(), service.unsaved.clone());
-        request.point =
-            service.point.clone().map(|it| ServicePoint { tar: it.tar, path: it.path, user: it.user });
+        request.scratch = service.scratch.clone();
+        request.unsaved = service.unsaved.clone();
+        request.point = service.point.clone().map(|point| ServicePoint {
+            tar: point.tar,
+            path: point.path,
+            user: point.user,
+        });
         self.require_paths(service, request);
+
         for mount in &service.mounts {
             match &mount.source {
                 Source::Anonymous => request.container.volumes.push(volume_text(None, mount)),
                 Source::Host(path) if let Some(path) = absolute::path_of(self.project, path) => {
-                    let (target, read_only) = (mount.target.clone(), mount.read_only);
-                    request.folders.push(ServiceFolder { path, target, read_only, archive: None });
+                    request.folders.push(folder_mount(path, mount));
                 }
                 Source::Host(path) => {
                     if path.ends_with("/docker.sock") {
@@ -113,6 +147,7 @@ impl<'a> Packer<'a> {
                 Source::Local { .. } => self.mount_local(cli, service, mount, request).await?,
             }
         }
+
         for grant in &service.configs {
             if let Content::File(path) = &self.project.configs[&grant.source] {
                 let archive = self.pack(cli, Packed::Mounted(path.clone(), Vec::new())).await?.digest;
@@ -122,7 +157,7 @@ impl<'a> Packer<'a> {
         Ok(())
     }
 
-    /// Tells hosts which absolute paths they must not create.
+    /// Tells hosts which absolute paths they must not create: those with `create_host_path: false`.
     fn require_paths(&mut self, service: &compose::Service, request: &mut ServiceRequest) {
         let mut paths = Vec::new();
         for mount in service.mounts.iter().filter(|mount| service.required_targets.contains(&mount.target)) {
@@ -141,6 +176,8 @@ impl<'a> Packer<'a> {
         }
     }
 
+    /// Adds the mount of a relative path. If no container writes to it, its files are sent with the
+    /// service.
     async fn mount_local(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -149,7 +186,6 @@ impl<'a> Packer<'a> {
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
         let Source::Local { path: local, written, .. } = &mount.source else { return Ok(()) };
-        let (target, read_only) = (mount.target.clone(), mount.read_only);
         if is_special(local) {
             self.note(format!(
                 "{written} is no file or folder, so it must be at {} on the host",
@@ -157,20 +193,28 @@ impl<'a> Packer<'a> {
             ));
             request.container.volumes.push(volume_text(Some(&local.display().to_string()), mount));
         } else if let Some(path) = path_of(&self.writable, local) {
-            request.folders.push(ServiceFolder { path, target, read_only, archive: None });
+            request.folders.push(folder_mount(path, mount));
         } else {
-            let packed = Packed::Mounted(local.clone(), mount_points(service, &target));
-            request.files.push(ServiceFile { archive: self.pack(cli, packed).await?.digest, target });
+            let packed = Packed::Mounted(local.clone(), mount_points(service, &mount.target));
+            let archive = self.pack(cli, packed).await?.digest;
+            request.files.push(ServiceFile { archive, target: mount.target.clone() });
         }
         Ok(())
     }
 }
 
+/// Mounts a folder that the project's host keeps. `path`: as [`DeployFolder::path`].
+fn folder_mount(path: String, mount: &Mount) -> ServiceFolder {
+    ServiceFolder { path, target: mount.target.clone(), read_only: mount.read_only, archive: None }
+}
+
+/// Adds the mount of a named volume, or of a `subpath` in it.
 fn add_volume(volume: &compose::Volume, subpath: Option<&str>, mount: &Mount, request: &mut ServiceRequest) {
     let compose::Volume { name, is_external: external, driver, options, labels, is_shared: shared, .. } =
         volume.clone();
     match subpath {
         None => request.container.volumes.push(volume_text(Some(&name), mount)),
+        // Only `--mount` knows subpaths. Its value is a line of CSV, in which quotes are doubled.
         Some(subpath) => {
             let [subpath, target] = [subpath, &mount.target].map(|path| path.replace('"', "\"\""));
             let text = format!(
@@ -180,6 +224,8 @@ fn add_volume(volume: &compose::Volume, subpath: Option<&str>, mount: &Mount, re
             request.container.options.entry("mount".to_owned()).or_default().push(text);
         }
     }
+
+    // The request describes only the volumes that have settings.
     let volume = ServiceVolume { name, external, driver, options, labels, shared };
     let is_plain = volume == ServiceVolume { name: volume.name.clone(), ..ServiceVolume::default() };
     if !is_plain && !request.volumes.contains(&volume) {

@@ -48,11 +48,15 @@ pub(super) async fn run(cli: &mut CliContext<'_>, mut args: RunArgs) -> Result<(
         return Err(CliError::new(Exit::Usage, "the service is missing")
             .hint("longshore deploy run PROJECT SERVICE [COMMAND]"));
     };
+
     let request = OneOffRequest {
         service: service.clone(),
         command: streams::without_dashes(command.to_vec()),
         entrypoint: args.entrypoint.map(|program| vec![program]),
-        env: streams::with_values(cli, args.env).into_iter().filter(|it| it.contains('=')).collect(),
+        env: streams::with_values(cli, args.env)
+            .into_iter()
+            .filter(|variable| variable.contains('='))
+            .collect(),
         user: args.user,
         working_dir: args.workdir,
         attach: !args.detach,
@@ -62,7 +66,8 @@ pub(super) async fn run(cli: &mut CliContext<'_>, mut args: RunArgs) -> Result<(
     start(cli, &project, request).await
 }
 
-/// Unless the request is detached, returns at the end of the container, with its exit code.
+/// Starts a one-off container. Unless the request is detached, returns at its end, with its exit
+/// code. Ctrl-C cancels the run.
 pub(super) async fn start(
     cli: &mut CliContext<'_>,
     project: &str,
@@ -70,11 +75,13 @@ pub(super) async fn start(
 ) -> Result<(), CliError> {
     let attached = AttachOptions { input: request.input, terminal: request.terminal };
     attached.check(cli)?;
+
     let run = cli.client.run_one_off(project, &request).await?;
     let number = run.number;
     if !request.attach {
         return cli.print(&format!("run {number} is on record; see `longshore jobs {project}`\n"));
     }
+
     match until_ended(cli, project, run, attached).await {
         Ok(StreamEnd::Interrupted) | Err(CliError { exit: Exit::Interrupted, .. }) => {
             cli.client.cancel_one_off(project, &OneOffChoice { number }).await?;
@@ -84,34 +91,59 @@ pub(super) async fn start(
     }
 }
 
+/// The run with this number. Fails if it has ended without an exit code, as at its time limit.
 fn find_run(view: ActivityView, number: u64) -> Result<OneOffView, CliError> {
-    let run = view.runs.into_iter().find(|it| it.number == number);
-    let run =
-        run.ok_or_else(|| CliError::new(Exit::Failed, format!("run {number} is not on record any more")))?;
-    match run.result.as_ref().filter(|_| run.exit_code.is_none()) {
-        Some(result) => Err(CliError::new(Exit::Failed, printable(&format!("{} {result}", run.container)))),
-        None => Ok(run),
+    let Some(run) = view.runs.into_iter().find(|run| run.number == number) else {
+        return Err(CliError::new(Exit::Failed, format!("run {number} is not on record any more")));
+    };
+    if let Some(result) = &run.result
+        && run.exit_code.is_none()
+    {
+        return Err(CliError::new(Exit::Failed, printable(&format!("{} {result}", run.container))));
     }
+    Ok(run)
 }
 
-async fn until_ended(
+/// What a service or a job waits for, such as its image or a dependency.
+fn waits_for(project: ProjectView, name: &str) -> Option<String> {
+    project.services.into_iter().chain(project.jobs).find(|service| service.name == name)?.waiting
+}
+
+/// Waits until the run has a container, and reports each new reason for the wait.
+async fn until_started(
     cli: &mut CliContext<'_>,
     project: &str,
     mut run: OneOffView,
-    attached: AttachOptions,
-) -> Result<StreamEnd, CliError> {
-    let mut said = None;
+) -> Result<OneOffView, CliError> {
+    let mut reported = None;
     while matches!(run.state.as_str(), "waiting" | "starting") {
         run = find_run(activity_again(cli, project, "run").await?, run.number)?;
-        let view = if run.state == "waiting" { look_again(cli, project, "run").await? } else { None };
-        let own =
-            view.and_then(|it| it.services.into_iter().chain(it.jobs).find(|it| it.name == run.service));
-        if let Some(why) = own.and_then(|it| it.waiting).filter(|why| said.as_ref() != Some(why)) {
-            cli.terminal.report(&format!("{} {}\n", run.service, printable(said.insert(why).as_str())));
+        if run.state != "waiting" {
+            continue;
+        }
+
+        let view = look_again(cli, project, "run").await?;
+        if let Some(why) = view.and_then(|view| waits_for(view, &run.service))
+            && reported.as_ref() != Some(&why)
+        {
+            cli.terminal.report(&format!("{} {}\n", run.service, printable(&why)));
+            reported = Some(why);
         }
     }
+    Ok(run)
+}
+
+/// Connects the terminal to the run's container, from its start to its end.
+async fn until_ended(
+    cli: &mut CliContext<'_>,
+    project: &str,
+    run: OneOffView,
+    attached: AttachOptions,
+) -> Result<StreamEnd, CliError> {
+    let run = until_started(cli, project, run).await?;
     let exec = ExecRequest { on: run.node, ..ExecRequest::default() };
     let end = attach::run_interactive(cli, &run.container, exec, attached, &mut Printer::only(None)).await?;
+
     // A container that was stopped at its time limit may still exit with 0.
     if let Ok(view) = cli.client.project_activity(project).await {
         find_run(view, run.number)?;

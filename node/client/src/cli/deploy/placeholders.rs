@@ -1,4 +1,7 @@
 //! Tells the node which placeholders of its checkout a deploy uses; see [`PlaceholderList`].
+//!
+//! When the fleet deploys a commit, submodules and Git LFS files are at first only placeholders.
+//! The node fetches those that the deploy turns out to need.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +13,7 @@ use longshore_compose::{Build, Content, Dockerfile, Input, NamedContext, Placeho
 use crate::cli::build::placeholders_of_context;
 use crate::cli::error::{CliError, Exit};
 
-/// Fails if the deploy of a commit would use a placeholder.
+/// Fails if the deploy of a commit would use a placeholder, and lists the used ones for the node.
 pub(super) fn check(input: &Input) -> Result<(), CliError> {
     let Some(root) = &input.root else { return Ok(()) };
     let failed = |error: io::Error| {
@@ -30,6 +33,8 @@ pub(super) fn check(input: &Input) -> Result<(), CliError> {
     Err(CliError::new(Exit::Failed, format!("{} was not fetched", first.display())))
 }
 
+/// The placeholders in the project's secrets, configs, mounts and builds. `refused`: those that the
+/// node cannot fetch.
 fn used_by_project(
     project: &Project,
     placeholders: &Placeholders,
@@ -50,7 +55,7 @@ fn used_by_project(
 
         let Some(build) = &service.build else { continue };
         let lacks_source = !build.context.exists()
-            && placeholders.around(&build.context).is_some_and(|it| refused.contains(it));
+            && placeholders.around(&build.context).is_some_and(|placeholder| refused.contains(placeholder));
         let is_pulled_instead = lacks_source && service.image.is_some();
         if !is_pulled_instead {
             used.extend(used_by_build(build, placeholders));

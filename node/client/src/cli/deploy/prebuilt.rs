@@ -30,20 +30,30 @@ pub(super) struct BuildHost {
     /// `None`: the node that answers.
     node: Option<String>,
     is_quiet: bool,
+    /// The builds that this command has run already.
     built: Vec<ServiceBuild>,
 }
 
 impl BuildHost {
-    pub(super) fn new(project: &str, known: Option<&ProjectView>, is_quiet: bool) -> Self {
+    /// `known`: the project as it is deployed, if it is.
+    pub(super) fn new(project: &str, known: Option<&ProjectView>) -> Self {
         let node = known.and_then(|view| view.host.clone());
-        Self { project: project.to_owned(), node, is_quiet, built: Vec::new() }
+        Self { project: project.to_owned(), node, is_quiet: false, built: Vec::new() }
     }
 
+    /// A quiet host shows no progress.
+    pub(super) fn with_quiet(self, is_quiet: bool) -> Self {
+        Self { is_quiet, ..self }
+    }
+
+    /// Runs a build, a pull or a push on this host, and waits for its end.
     pub(super) async fn submit(&self, cli: &mut CliContext<'_>, action: Action) -> Result<(), CliError> {
-        let words = ["--session", &self.project, "--quiet"];
-        let how = args_of(if self.is_quiet { &words[..] } else { &words[..2] })?;
+        let mut words = vec!["--session", self.project.as_str()];
+        if self.is_quiet {
+            words.push("--quiet");
+        }
         let place = PlacementArgs::on_node(self.node.clone());
-        submit::submit_and_wait(cli, action, StrategyArg::Local, place, how).await.map(drop)
+        submit::submit_and_wait(cli, action, StrategyArg::Local, place, args_of(&words)?).await.map(drop)
     }
 
     /// The names of its images. Without an engine, or the right to list them, there are none.
@@ -59,24 +69,32 @@ impl BuildHost {
         service: &ServiceRequest,
         overrides: &BuildOverrides,
     ) -> Result<(), CliError> {
-        let is_special = overrides.no_cache || !overrides.args.is_empty();
-        let tags = self.tags(cli).await;
+        let differs_from_deploy = overrides.no_cache || !overrides.args.is_empty();
+        let present_tags = self.tags(cli).await;
         let chain = Vec::from_iter(service.earlier_builds.iter().chain(&service.build).cloned());
         for planned in &chain {
             if self.built.contains(planned) {
                 continue;
             }
+
             let mut request = planned.build.clone();
-            request.tags.extend(planned.name.clone().filter(|name| !planned.build.tags.contains(name)));
-            // A plain build replaces a special one of the same files.
-            request
-                .tags
-                .extend(tag_of(&self.project, planned).filter(|tag| is_special || tags.contains(tag)));
+            if let Some(name) = &planned.name
+                && !request.tags.contains(name)
+            {
+                request.tags.push(name.clone());
+            }
+            // A plain build takes the tag over, so that deploys stop using the image with
+            // overrides.
+            if let Some(tag) = prebuilt_tag(&self.project, planned)
+                && (differs_from_deploy || present_tags.contains(&tag))
+            {
+                request.tags.push(tag);
+            }
+
             request.no_cache |= overrides.no_cache;
             // No registry has the images of the project that a later build starts from.
             request.pull |= overrides.pull && Some(planned) == chain.first();
-            let is_overridden = |arg: &String| overrides.args.iter().any(|it| name_of(it) == name_of(arg));
-            request.args.retain(|arg| !is_overridden(arg));
+            request.args.retain(|arg| !overrides.args.iter().any(|given| name_of(given) == name_of(arg)));
             request.args.extend(overrides.args.iter().cloned());
 
             self.submit(cli, Action::Build(Box::new(request))).await?;
@@ -90,8 +108,9 @@ fn name_of(argument: &str) -> Option<&str> {
     argument.split('=').next()
 }
 
-/// `None`: the project's name makes no name of an image.
-fn tag_of(project: &str, planned: &ServiceBuild) -> Option<String> {
+/// The tag under which a deploy looks for a prebuilt image: a hash of the build's files and
+/// options. `None`: the project's name is not valid in the name of an image.
+fn prebuilt_tag(project: &str, planned: &ServiceBuild) -> Option<String> {
     let name = planned.name.as_deref()?.trim_end_matches(STAND_IN_SUFFIX);
     // The digest of the context changes with the times of its files.
     let plain =
@@ -112,13 +131,18 @@ pub(super) async fn use_images(
     if services.iter().all(|service| service.build.is_none()) {
         return Ok(());
     }
+
     let tags = host.tags(cli).await;
     for service in services {
-        let tag = service.build.as_ref().and_then(|planned| tag_of(&host.project, planned));
-        let Some(tag) = tag.filter(|tag| tags.contains(tag)) else { continue };
+        let Some(planned) = &service.build else { continue };
+        let Some(tag) = prebuilt_tag(&host.project, planned) else { continue };
+        if !tags.contains(&tag) {
+            continue;
+        }
         if rebuilds {
             host.build(cli, service, &BuildOverrides::default()).await?;
         }
+
         service.build = None;
         if service.mounted_images.is_empty() {
             service.earlier_builds.clear();

@@ -21,6 +21,7 @@ const ROLLING_BACK: &str = "rolling back";
 pub(super) struct Progress {
     log: Log,
     board: Board,
+    has_reported_rollback: bool,
 }
 
 impl Progress {
@@ -39,8 +40,8 @@ impl Progress {
 
     /// Says once that the deploy rolls back. That line stays.
     pub(super) fn note_rollback(&mut self, view: &ProjectView, terminal: &mut Terminal) {
-        if view.state == ProjectState::RollingBack && !std::mem::replace(&mut self.log.has_rolled_back, true)
-        {
+        if view.state == ProjectState::RollingBack && !self.has_reported_rollback {
+            self.has_reported_rollback = true;
             let erased = self.board.replace(Vec::new());
             terminal.report(&format!("{erased}{ROLLING_BACK}\n"));
         }
@@ -51,49 +52,75 @@ fn is_ready(service: &ServiceView) -> bool {
     service.containers.iter().all(|container| container.current) && service.ready >= service.wanted
 }
 
+/// The progress for a file or a pipe: a new line for each change.
 #[derive(Default)]
 struct Log {
-    /// The last line about each service, and its time.
-    shown: BTreeMap<String, (String, Instant)>,
-    has_rolled_back: bool,
+    /// By service.
+    last_lines: BTreeMap<String, ShownLine>,
+}
+
+struct ShownLine {
+    text: String,
+    at: Instant,
+}
+
+impl ShownLine {
+    /// A line that differs only in its numbers has to wait for [`PROGRESS_INTERVAL`].
+    fn is_outdated_by(&self, line: &str) -> bool {
+        let has_other_words = without_numbers(&self.text) != without_numbers(line);
+        has_other_words || self.text != line && self.at.elapsed() >= PROGRESS_INTERVAL
+    }
+}
+
+/// What a service waits for, without the numbers in brackets that change all the time.
+pub(super) fn without_numbers(waiting: &str) -> &str {
+    waiting.split('(').next().unwrap_or_default()
 }
 
 impl Log {
+    /// The lines about the services whose state has changed.
     fn news(&mut self, view: &ProjectView) -> String {
         let mut text = String::new();
         for service in view.services.iter().chain(&view.jobs) {
+            let last = self.last_lines.get(&service.name);
             let line = match &service.waiting {
                 Some(waiting) => waiting.clone(),
-                None if is_ready(service) && self.shown.contains_key(&service.name) => READY.to_owned(),
+                None if is_ready(service) && last.is_some() => READY.to_owned(),
                 None => continue,
             };
-            let words = |line: &str| line.split('(').next().map(str::to_owned);
-            let is_new = self.shown.get(&service.name).is_none_or(|(last, at)| {
-                *last != line && (words(last) != words(&line) || at.elapsed() >= PROGRESS_INTERVAL)
-            });
-            if is_new {
+            if last.is_none_or(|last| last.is_outdated_by(&line)) {
                 text.push_str(&format!("{} {}\n", service.name, printable(&line)));
-                self.shown.insert(service.name.clone(), (line, Instant::now()));
+                self.last_lines.insert(service.name.clone(), ShownLine { text: line, at: Instant::now() });
             }
         }
         text
     }
 }
 
-/// The lines above the cursor.
+/// The progress for a terminal: a line for each service, which changes in place.
 #[derive(Default)]
-struct Board(Vec<String>);
+struct Board {
+    /// Those above the cursor.
+    lines: Vec<String>,
+}
 
 impl Board {
-    /// Returns what makes a terminal show these lines in place of the last ones.
+    /// Returns the text that makes a terminal show these lines in place of the last ones.
     fn replace(&mut self, lines: Vec<String>) -> String {
-        if lines == self.0 {
-            return String::new();
+        let mut text = String::new();
+        if lines == self.lines {
+            return text;
         }
-        // Moves the cursor up, and erases all below it.
-        let erase = if self.0.is_empty() { String::new() } else { format!("\r\x1b[{}A\x1b[J", self.0.len()) };
-        self.0 = lines;
-        self.0.iter().fold(erase, |text, line| text + line + "\n")
+
+        if !self.lines.is_empty() {
+            // Moves the cursor up, and erases all below it.
+            text += &format!("\r\x1b[{}A\x1b[J", self.lines.len());
+        }
+        for line in &lines {
+            text += &format!("{line}\n");
+        }
+        self.lines = lines;
+        text
     }
 }
 
@@ -114,9 +141,12 @@ fn board_lines(view: &ProjectView, size: Size) -> Vec<String> {
     fitted(states.collect(), size)
 }
 
+/// A line for each pair of a service and its state. If the screen is too small, the services that
+/// are not ready come first, and the last line counts the rest.
 fn fitted(mut states: Vec<(&str, String)>, size: Size) -> Vec<String> {
     let name_width = states.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let room = usize::from(size.rows).saturating_sub(1).max(1);
+
     let mut rest = None;
     if states.len() > room {
         states.sort_by_key(|(_, state)| state == READY);
@@ -124,6 +154,7 @@ fn fitted(mut states: Vec<(&str, String)>, size: Size) -> Vec<String> {
         let ready = hidden.iter().filter(|(_, state)| state == READY).count();
         rest = Some(format!("and {} more, of which {ready} are ready", hidden.len()));
     }
+
     let lines = states.iter().map(|(name, state)| format!("{name:name_width$}  {state}"));
     lines.chain(rest).map(|line| cut(line, size.columns.saturating_sub(1))).collect()
 }

@@ -1,4 +1,5 @@
-//! The protection of a project: what its file asks for, and what `up` and `ls` say about it.
+//! The protection of a project, by backups and failover: what its file asks for, and what `up` and
+//! `ls` say about it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,14 +12,17 @@ use longshore_core::{Instant, Runtime};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::printable;
+use crate::cli::project_lookup::is_not_found;
 
 /// A longer first backup goes on without `up`.
 const FIRST_BACKUP_WAIT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(200);
-/// For the forecast at the end of `up`, and for that in a listing.
+/// Time limit for the line "If its host dies" at the end of `up`.
 const LINE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for the same forecast in a listing.
 const COLUMN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The top-level `x-longshore` of a compose file, in the types of the API.
 fn settings(file: &Protection) -> ProjectSettings {
     let mut settings = ProjectSettings::default();
     settings.backup = file.backup;
@@ -52,14 +56,15 @@ fn settings(file: &Protection) -> ProjectSettings {
     settings
 }
 
-/// The settings for a deploy. `None`: the file has none, and the node would refuse the field.
+/// The settings for a deploy. `None`: the node is older than 0.29.0 and would refuse the field.
+/// Fails if the file has settings that such a node would lose.
 pub(super) async fn settings_for(
     client: &Client,
     file: &Protection,
 ) -> Result<Option<ProjectSettings>, CliError> {
     let settings = settings(file);
-    let answer = client.fleet_defaults().await;
-    let is_older = matches!(answer, Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound);
+    // That endpoint came with the same release as the settings.
+    let is_older = client.fleet_defaults().await.is_err_and(|error| is_not_found(&error));
     if is_older && !settings.is_empty() {
         return Err(CliError::new(
             Exit::Failed,
@@ -70,7 +75,8 @@ pub(super) async fn settings_for(
     Ok((!is_older).then_some(settings))
 }
 
-/// `None`: the project has no session, or the node is older than 0.29.0.
+/// The project's protection, after a short wait for its first backup. `None`: the fleet keeps no
+/// backups of the project, or the node is older than 0.29.0.
 async fn settled_protection(client: &Client, name: &str) -> Option<SessionProtection> {
     let deadline = Instant::now() + FIRST_BACKUP_WAIT;
     loop {
@@ -86,6 +92,7 @@ async fn settled_protection(client: &Client, name: &str) -> Option<SessionProtec
 async fn notes(client: &Client, name: &str, has_plain_failover: bool) -> Option<Vec<String>> {
     let protection = settled_protection(client, name).await?;
     let view = client.inspect_session(name).await.ok().filter(|view| !view.runs.is_empty())?;
+
     let mut notes = Vec::new();
     if has_plain_failover && view.failover.is_none() {
         notes.push(format!(
@@ -93,30 +100,31 @@ async fn notes(client: &Client, name: &str, has_plain_failover: bool) -> Option<
              `failover: {{max_loss: 20m}}` lets it start on a backup, and lose that much"
         ));
     }
-    let gap = view.unprotected.filter(|_| !protection.declined);
-    notes.extend(gap.map(|gap| format!("{}; see also `{}`", gap.what, gap.hint)));
+    if let Some(gap) = view.unprotected
+        && !protection.declined
+    {
+        notes.push(format!("{}; see also `{}`", gap.what, gap.hint));
+    }
     Some(notes)
 }
 
-async fn line_of(client: &Client, name: &str) -> Result<Option<String>, ClientError> {
+/// The node's sentence about what the death of the project's host would do.
+async fn ask_host_loss(client: &Client, name: &str) -> Result<Option<String>, ClientError> {
     let mut query = HostLossQuery::default();
     query.project = Some(name.to_owned());
     Ok(client.host_losses(&query).await?.into_iter().next().map(|loss| loss.line))
 }
 
+/// The end of `up`'s output: the notes about protection, and the line "If its host dies".
 async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> String {
     let notes = notes(&client, name, has_plain_failover).await.unwrap_or_default();
-    let line = match line_of(&client, name).await {
-        Ok(line) => line,
-        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => None,
-        Err(error) => Some(format!("If its host dies: unknown ({error}); ask `longshore what-if`")),
-    };
-    notes
-        .into_iter()
-        .map(|note| format!("note: {note}"))
-        .chain(line)
-        .map(|it| printable(&it) + "\n")
-        .collect()
+    let mut lines = Vec::from_iter(notes.iter().map(|note| format!("note: {note}")));
+    match ask_host_loss(&client, name).await {
+        Ok(line) => lines.extend(line),
+        Err(error) if is_not_found(&error) => {}
+        Err(error) => lines.push(format!("If its host dies: unknown ({error}); ask `longshore what-if`")),
+    }
+    lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
 /// Ends `up` with what the death of the project's host would do. The deploy is done, so this never
@@ -131,13 +139,14 @@ pub(super) async fn report(cli: &mut CliContext<'_>, name: &str, has_plain_failo
     cli.terminal.report(&text);
 }
 
-/// The same for a listing. Empty if the node cannot tell it at once.
-pub(super) async fn line(client: &Client, name: &str) -> String {
-    let line = line_of(&client.clone().with_reply_timeout(COLUMN_TIMEOUT), name).await;
+/// The line "If its host dies" for a listing. Empty if the node cannot tell it at once.
+pub(super) async fn host_loss_line(client: &Client, name: &str) -> String {
+    let line = ask_host_loss(&client.clone().with_reply_timeout(COLUMN_TIMEOUT), name).await;
     line.ok().flatten().map(|line| printable(&line) + "\n").unwrap_or_default()
 }
 
-/// By project: the same in a few words. Empty if the node cannot tell it at once.
+/// By project: what the death of its host would do, in a few words. Empty if the node cannot tell
+/// it at once.
 pub(super) async fn host_losses(client: &Client) -> BTreeMap<String, String> {
     let client = client.clone().with_reply_timeout(COLUMN_TIMEOUT);
     let losses = client.host_losses(&HostLossQuery::default()).await.unwrap_or_default();

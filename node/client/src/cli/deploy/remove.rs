@@ -1,7 +1,6 @@
 //! `longshore down`.
 
 use clap::Args;
-use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
 use super::detached::FOLDER_TIMEOUT;
@@ -10,9 +9,9 @@ use crate::cli::args::FormatArgs;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::{count, printable};
-use crate::cli::project_lookup::{self, find};
+use crate::cli::project_lookup::{self, find, if_found, is_rolling};
 use crate::cli::project_origin;
-use crate::cli::project_source::{self, SourceArgs};
+use crate::cli::project_source::{self, SourceArgs, is_in_file};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct DownArgs {
@@ -51,6 +50,8 @@ pub(in crate::cli) async fn down(cli: &mut CliContext<'_>, args: DownArgs) -> Re
         }
         return remove(cli, name, args.options).await;
     }
+
+    // The user has named no project, so it must be the one that was deployed from this folder.
     let (name, folder) = args.source.locate(cli.terminal)?;
     let known = cli.client.inspect_project(&name).await?;
     let (checked, option) = if args.options.volumes {
@@ -67,10 +68,11 @@ pub(in crate::cli) async fn down(cli: &mut CliContext<'_>, args: DownArgs) -> Re
 async fn refuse_a_service(cli: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
     let input = SourceArgs::default().input(cli.terminal)?;
     let is_service = match longshore_compose::load(&input) {
-        Ok(own) => own.name != name && own.services.keys().chain(&own.others).any(|it| it == name),
+        Ok(own) => own.name != name && is_in_file(&own, name),
+        // The file cannot be read, but the fleet knows the services too.
         Err(_) => {
             let own = project_source::of_folder(cli).await;
-            own.is_some_and(|(own, _)| own.name != name && project_lookup::has_service(&own, name))
+            own.is_some_and(|own| own.view.name != name && project_lookup::has_service(&own.view, name))
         }
     };
     if !is_service {
@@ -81,14 +83,7 @@ async fn refuse_a_service(cli: &mut CliContext<'_>, name: &str) -> Result<(), Cl
         .hint(format!("if you mean a project of that name, run `longshore down --volumes -p {name}`")))
 }
 
-/// `None`: there is no such project, or the node is older than the endpoint.
-fn if_found(data: Result<ProjectData, ClientError>) -> Result<Option<ProjectData>, ClientError> {
-    match data {
-        Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => Ok(None),
-        data => data.map(Some),
-    }
-}
-
+/// Removes the project's containers, and with `--volumes` its data. Says what stays.
 pub(super) async fn remove(
     cli: &mut CliContext<'_>,
     project: &str,
@@ -97,6 +92,7 @@ pub(super) async fn remove(
     if options.volumes {
         return Box::pin(remove_with_data(cli, project, options)).await;
     }
+
     // A user who may only stop the project cannot read this.
     let data = cli.client.project_data(project).await.ok();
     let before = cli.client.remove_project(project, options.forget_data).await?;
@@ -108,19 +104,21 @@ pub(super) async fn remove(
 /// only a deployed project takes note of that.
 pub(super) async fn remove_after_last_writes(cli: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
     let Some(mut view) = find(&cli.client, name).await? else { return Ok(()) };
-    let is_settled = !matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack);
-    if is_settled && !view.services.is_empty() {
+    if !is_rolling(&view) && !view.services.is_empty() {
         let stopping = cli.client.stop_project(name, &ServiceChoice::default()).await?;
         follow::until_none_lags(cli, stopping, "stop", |service| !follow::has_stopped(service)).await?;
         cli.client.project_data(name).await?;
     }
     // A project that follows a repository has a record before its first deploy.
     if !matches!(view.state, ProjectState::Removed | ProjectState::Removing) || view.revision == 0 {
-        view = cli.client.remove_project(name, false).await?;
+        let forgets_data = false;
+        view = cli.client.remove_project(name, forgets_data).await?;
     }
     follow::until_removed(cli, &view).await
 }
 
+/// `down --volumes`: shows what would be deleted and asks, removes the project, and then deletes
+/// its data.
 async fn remove_with_data(
     cli: &mut CliContext<'_>,
     name: &str,
@@ -132,10 +130,11 @@ async fn remove_with_data(
     // A script that was written for Compose expects its folders to stay.
     deletion.keeps_folders = options.keep_folders || !(cli.terminal.stdin_is_terminal || options.yes);
     let planned = client.delete_project_data(name, &deletion).await?;
+
     let asks = cli.terminal.stdin_is_terminal && !options.yes;
     if asks && planned.places.iter().any(|place| place.kept_because.is_none()) {
         cli.terminal.report(&fates(name, &planned, "to be deleted"));
-        cli.terminal.confirm(&format!("Remove {name}, and delete this data?"), false)?;
+        cli.terminal.confirm(&format!("Remove {name}, and delete this data?"), options.yes)?;
     }
 
     remove_after_last_writes(cli, name).await?;
@@ -152,9 +151,12 @@ async fn remove_with_data(
 }
 
 /// Such as `volume shop_db on ash (as shop_db.g2-7-81-0)`.
-fn in_words(DataPlace { data, node, location, .. }: &DataPlace) -> String {
+fn in_words(place: &DataPlace) -> String {
+    let DataPlace { data, node, location, .. } = place;
     let on = if node.is_empty() { String::new() } else { format!(" on {node}") };
-    let exactly = if location.is_empty() || data.split(' ').nth(1) == Some(location) {
+    // `data` is such as `volume shop_db`.
+    let is_under_own_name = data.split(' ').nth(1) == Some(location);
+    let exactly = if location.is_empty() || is_under_own_name {
         String::new()
     } else if location.contains('/') {
         format!(" (at {location})")
@@ -164,14 +166,17 @@ fn in_words(DataPlace { data, node, location, .. }: &DataPlace) -> String {
     printable(&format!("{data}{on}{exactly}"))
 }
 
-/// A line for each volume and folder, and for what else stays.
+/// A line for each volume and folder, and for what else stays. `deleted`: the words before each
+/// thing that goes.
 fn fates(name: &str, data: &ProjectData, deleted: &str) -> String {
-    let (going, staying): (Vec<_>, Vec<_>) = data.places.iter().partition(|it| it.kept_because.is_none());
+    let (going, staying): (Vec<_>, Vec<_>) =
+        data.places.iter().partition(|place| place.kept_because.is_none());
     let mut lines = Vec::from_iter(going.iter().map(|place| format!("{deleted}: {}", in_words(place))));
     for place in staying {
         let why = printable(place.kept_because.as_deref().unwrap_or_default());
         lines.push(format!("stays: {}; {why}", in_words(place)));
     }
+
     for cache in &data.caches {
         lines.push(format!(
             "stays: the cache {cache}; `longshore cache ns rm {cache} --delete-keys` deletes it"
@@ -186,7 +191,8 @@ fn fates(name: &str, data: &ProjectData, deleted: &str) -> String {
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
-/// `data`: `None` if the node has not told it.
+/// The output of `down` without `--volumes`. `data`: `None` if the node has not told where the data
+/// is.
 fn removed(view: &ProjectView, data: Option<&ProjectData>, forgets_data: bool) -> String {
     let name = &view.name;
     let places: Vec<String> = match data {
@@ -196,6 +202,7 @@ fn removed(view: &ProjectView, data: Option<&ProjectData>, forgets_data: bool) -
     if places.is_empty() {
         return format!("{name} is removed\n");
     }
+
     let places = places.join(", ");
     if forgets_data {
         return format!("{name} is removed and forgotten; its data stays: {places}\n");

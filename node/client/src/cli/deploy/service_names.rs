@@ -26,7 +26,8 @@ pub(in crate::cli) async fn copy(cli: &mut CliContext<'_>, args: CopyArgs) -> Re
 pub(in crate::cli) async fn stats(cli: &mut CliContext<'_>, mut args: StatsArgs) -> Result<(), CliError> {
     if let Some(own) = own_services(cli, &args.names).await {
         let services = own.services.into_iter().filter(|service| args.names.contains(&service.name));
-        let containers = Vec::from_iter(services.flat_map(|service| service.containers).map(|it| it.name));
+        let containers =
+            Vec::from_iter(services.flat_map(|service| service.containers).map(|container| container.name));
         // No names would mean all containers of the fleet.
         if !containers.is_empty() {
             args.names = containers;

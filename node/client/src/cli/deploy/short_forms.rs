@@ -18,86 +18,116 @@ use crate::cli::project_origin::check_origin;
 use crate::cli::project_source::{of_folder, refuse_a_cache, take_project};
 use crate::cli::project_view;
 
+/// Whether a command is about a project, judged by its `first` name. It is if there is no name, or
+/// if the name is a service of this folder, or a project and no container.
 pub(super) async fn means_a_project(
     cli: &mut CliContext<'_>,
     first: Option<&String>,
 ) -> Result<bool, CliError> {
     let Some(name) = first else { return Ok(true) };
-    if of_folder(cli).await.is_some_and(|(own, _)| has_service(&own, name)) {
+    if of_folder(cli).await.is_some_and(|own| has_service(&own.view, name)) {
         return Ok(true);
     }
+
     // A project's group may have no quorum, and containers must be reachable then.
     let listed = cli.client.list_containers(None).await.unwrap_or_default().containers;
-    let is_container = listed.iter().any(|it| it.name.split('.').next() == Some(name) || it.name == *name);
+    let is_container = listed
+        .iter()
+        .any(|container| container.name.split('.').next() == Some(name) || container.name == *name);
     Ok(!is_container && last_known(&cli.client, name).await.is_ok())
 }
 
-/// The project and the services that have containers with these names, such as `shop-web`.
-async fn of_containers(cli: &CliContext<'_>, names: &[String]) -> Option<(String, Vec<String>)> {
-    cli.client.list_projects().await.ok()?.into_iter().find_map(|project| {
-        let service = |name: &String| {
-            let is_named = |it: &&ServiceView| {
-                *name == format!("{}-{}", project.name, it.name)
-                    || matches!(&it.containers[..], [only] if only.name == *name)
-            };
-            Some(project.services.iter().find(is_named)?.name.clone())
-        };
-        Some((project.name.clone(), names.iter().map(service).collect::<Option<_>>()?))
-    })
+/// Some services of a project, or all if there are none.
+struct ChosenServices {
+    project: String,
+    services: Vec<String>,
 }
 
-/// Returns whether the names have meant a project.
-async fn change(
+/// The service that a container's name stands for: `PROJECT-SERVICE`, or that of its only
+/// container.
+fn service_of_container(project: &ProjectView, name: &str) -> Option<String> {
+    let is_named = |service: &&ServiceView| {
+        name == format!("{}-{}", project.name, service.name)
+            || matches!(&service.containers[..], [only] if only.name == name)
+    };
+    Some(project.services.iter().find(is_named)?.name.clone())
+}
+
+/// The services whose containers have these names, such as `shop-web`, if all are of one project.
+async fn of_containers(cli: &CliContext<'_>, names: &[String]) -> Option<ChosenServices> {
+    for project in cli.client.list_projects().await.ok()? {
+        let services: Option<Vec<String>> =
+            names.iter().map(|name| service_of_container(&project, name)).collect();
+        if let Some(services) = services {
+            return Some(ChosenServices { project: project.name, services });
+        }
+    }
+    None
+}
+
+/// The services that the names on the line mean. `None`: they mean plain containers.
+async fn chosen_services(
     cli: &mut CliContext<'_>,
     change: Change,
     args: &ContainersArgs,
-    has_grace: bool,
-) -> Result<bool, CliError> {
+) -> Result<Option<ChosenServices>, CliError> {
     let mut names = args.names.clone();
-    let meant = match means_a_project(cli, names.first()).await? {
-        true => Some((take_project(cli, &mut names).await?, names)),
-        false if change == Change::Restart && args.on.is_none() => of_containers(cli, &names).await,
-        false => None,
-    };
-    let Some(meant) = meant else { return Ok(false) };
-    if has_grace || args.on.is_some() {
-        return Err(CliError::new(
-            Exit::Usage,
-            "--grace and --on are for containers, and not for the services of a project",
-        )
-        .hint("leave them out; `stop_grace_period` in the compose file sets the time"));
+    if means_a_project(cli, names.first()).await? {
+        let project = take_project(cli, &mut names).await?;
+        return Ok(Some(ChosenServices { project, services: names }));
     }
-    let changed = longshore_api::timer::within(
-        args.how.timeout(),
-        Box::pin(change.run(cli, meant, args.how.format(), args.how.is_detached())),
-    )
-    .await;
-    changed
-        .ok_or_else(|| {
-            CliError::new(Exit::Failed, "it has not ended within --timeout")
-                .hint("it goes on; see `longshore ls`")
-        })?
-        .map(|()| true)
+    if change == Change::Restart && args.on.is_none() {
+        return Ok(of_containers(cli, &names).await);
+    }
+    Ok(None)
+}
+
+fn options_of_containers() -> CliError {
+    CliError::new(Exit::Usage, "--grace and --on are for containers, and not for the services of a project")
+        .hint("leave them out; `stop_grace_period` in the compose file sets the time")
+}
+
+async fn change_services(
+    cli: &mut CliContext<'_>,
+    change: Change,
+    chosen: ChosenServices,
+    args: &ContainersArgs,
+) -> Result<(), CliError> {
+    if args.on.is_some() {
+        return Err(options_of_containers());
+    }
+
+    let ChosenServices { project, services } = chosen;
+    let changing =
+        Box::pin(change.run_with(cli, &project, services, args.how.format(), args.how.is_detached()));
+    let Some(ended) = longshore_api::timer::within(args.how.timeout(), changing).await else {
+        return Err(CliError::new(Exit::Failed, "it has not ended within --timeout")
+            .hint("it goes on; see `longshore ls`"));
+    };
+    ended
 }
 
 pub(in crate::cli) async fn restart(cli: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
-    if change(cli, Change::Restart, &args.containers, args.grace.is_some()).await? {
-        Ok(())
-    } else {
-        containers::restart::restart(cli, args).await
+    match chosen_services(cli, Change::Restart, &args.containers).await? {
+        Some(_) if args.grace.is_some() => Err(options_of_containers()),
+        Some(chosen) => change_services(cli, Change::Restart, chosen, &args.containers).await,
+        None => containers::restart::restart(cli, args).await,
     }
 }
 
 pub(in crate::cli) async fn stop(cli: &mut CliContext<'_>, args: StopArgs) -> Result<(), CliError> {
-    if change(cli, Change::Stop, &args.containers, args.grace.is_some()).await? {
-        Ok(())
-    } else {
-        containers::stop(cli, args).await
+    match chosen_services(cli, Change::Stop, &args.containers).await? {
+        Some(_) if args.grace.is_some() => Err(options_of_containers()),
+        Some(chosen) => change_services(cli, Change::Stop, chosen, &args.containers).await,
+        None => containers::stop(cli, args).await,
     }
 }
 
 pub(in crate::cli) async fn start(cli: &mut CliContext<'_>, args: ContainersArgs) -> Result<(), CliError> {
-    if change(cli, Change::Start, &args, false).await? { Ok(()) } else { containers::start(cli, args).await }
+    match chosen_services(cli, Change::Start, &args).await? {
+        Some(chosen) => change_services(cli, Change::Start, chosen, &args).await,
+        None => containers::start(cli, args).await,
+    }
 }
 
 pub(in crate::cli) async fn exec(cli: &mut CliContext<'_>, mut args: ExecArgs) -> Result<(), CliError> {
@@ -113,17 +143,25 @@ pub(in crate::cli) async fn exec(cli: &mut CliContext<'_>, mut args: ExecArgs) -
     }
 }
 
+/// Runs `[PROJECT] SERVICE COMMAND...` in a container of that service.
 pub(super) async fn exec_in_service(cli: &mut CliContext<'_>, mut args: ExecArgs) -> Result<(), CliError> {
+    // After a project's name, clap has taken the service for the first word of the command.
     args.command.insert(0, args.name.clone());
     let project = take_project(cli, &mut args.command).await?;
     let view = last_known(&cli.client, &project).await?;
-    let name = args.command.remove(0);
-    let container = running_container(&view, &name, args.index, args.on.as_deref())?;
-    (args.name, args.on, args.index) = (container.name.clone(), Some(container.node.clone()), None);
+    let service = args.command.remove(0);
+
+    let container = running_container(&view, &service, args.index, args.on.as_deref())?;
+    args.name = container.name.clone();
+    args.on = Some(container.node.clone());
+    args.index = None;
     exec::exec(cli, args).await
 }
 
-/// The healthiest container of a service. `index` counts from 1.
+/// The states of a container that runs, the best one first.
+const RUNNING_STATES: [&str; 4] = ["healthy", "running", "starting", "unhealthy"];
+
+/// The healthiest container of a service. `index` counts from 1, and `on` names a node.
 pub(super) fn running_container<'a>(
     view: &'a ProjectView,
     name: &str,
@@ -132,37 +170,40 @@ pub(super) fn running_container<'a>(
 ) -> Result<&'a ServiceContainerView, CliError> {
     let project = &view.name;
     let failed = |why: String| CliError::new(Exit::Failed, why).hint(format!("longshore ls {project}"));
-    let service = view
-        .services
-        .iter()
-        .find(|it| it.name == name)
-        .ok_or_else(|| failed(format!("{project} has no service {name:?}")))?;
+    let Some(service) = view.services.iter().find(|service| service.name == name) else {
+        return Err(failed(format!("{project} has no service {name:?}")));
+    };
     refuse_a_cache(view, name)?;
-    let is_meant = |(number, it): &(u32, &ServiceContainerView)| {
-        index.is_none_or(|index| index == *number) && on.is_none_or(|on| on == it.node)
-    };
-    let meant = (1..).zip(&service.containers).filter(is_meant).map(|(_, it)| it);
-    let running = meant.filter_map(|it| {
-        Some((["healthy", "running", "starting", "unhealthy"].iter().position(|word| *word == it.state)?, it))
-    });
-    let Some((_, container)) = running.min_by_key(|(rank, _)| *rank) else {
-        let which = index.map(|index| format!(" {index}")).unwrap_or_default();
-        let why = service.waiting.as_ref().map(|why| format!(": it {}", printable(why))).unwrap_or_default();
-        return Err(failed(format!("{name} has no running container{which}{why}")));
-    };
-    Ok(container)
+
+    for state in RUNNING_STATES {
+        for (number, container) in (1..).zip(&service.containers) {
+            let is_meant =
+                index.is_none_or(|index| index == number) && on.is_none_or(|node| node == container.node);
+            if is_meant && container.state == state {
+                return Ok(container);
+            }
+        }
+    }
+
+    let which = index.map(|index| format!(" {index}")).unwrap_or_default();
+    let why = service.waiting.as_ref().map(|why| format!(": it {}", printable(why))).unwrap_or_default();
+    Err(failed(format!("{name} has no running container{which}{why}")))
 }
 
-/// What a script reads does not depend on its folder.
+/// In a project's folder, a plain `ps` lists only that project. With options it lists the whole
+/// fleet, so that what a script reads does not depend on its folder.
 pub(in crate::cli) async fn ps(cli: &mut CliContext<'_>, args: PsArgs) -> Result<(), CliError> {
-    let is_plain = !args.all && args.engines.on.is_none() && !args.engines.list.quiet;
-    let own = if is_plain && args.engines.list.format == Format::Table { of_folder(cli).await } else { None };
-    let Some((view, _)) =
-        own.filter(|(view, folder)| !view.services.is_empty() && check_origin(view, folder).is_ok())
-    else {
-        return engines::ps(cli, args).await;
-    };
-    cli.show(Format::Table, &view, project_view::container_table)?;
-    cli.terminal.report(&format!("only those of {}; `longshore ps --all` lists all containers\n", view.name));
-    Ok(())
+    let list = args.engines.list;
+    let is_plain = !args.all && args.engines.on.is_none() && !list.quiet && list.format == Format::Table;
+    if is_plain
+        && let Some(own) = of_folder(cli).await
+        && !own.view.services.is_empty()
+        && check_origin(&own.view, &own.folder).is_ok()
+    {
+        cli.show(Format::Table, &own.view, project_view::container_table)?;
+        let name = &own.view.name;
+        cli.terminal.report(&format!("only those of {name}; `longshore ps --all` lists all containers\n"));
+        return Ok(());
+    }
+    engines::ps(cli, args).await
 }

@@ -9,40 +9,39 @@ use longshore_compose::{Canary, Content, Logins, Project, Route, Scale, Web};
 use super::secrets::value_of;
 use crate::cli::error::CliError;
 
-fn secret(project: &Project, logins: Logins) -> Result<ServiceSecret, CliError> {
+/// The users and password hashes of a route, as a secret.
+fn logins_secret(project: &Project, logins: Logins) -> Result<ServiceSecret, CliError> {
     let (content, key) = match logins {
         Logins::Secret(key) => (project.secrets[&key].clone(), key),
         Logins::Lines(lines) => (Content::Value(lines), "basicauth.users".to_owned()),
     };
     let value = value_of(&key, &content)?;
-    Ok(ServiceSecret {
-        name: if let Content::External(name) = content { name } else { key },
-        value,
-        ..ServiceSecret::default()
-    })
+    let name = if let Content::External(name) = content { name } else { key };
+    Ok(ServiceSecret { name, value, ..ServiceSecret::default() })
 }
 
 pub(super) fn web(project: &Project, given: &Web) -> Result<ServiceWeb, CliError> {
-    let route = |it: Route| {
-        let (forward_auth, headers) = it.forward_auth.unzip();
+    let convert_route = |route: Route| {
+        let (forward_auth, headers) = route.forward_auth.unzip();
         Ok(ServiceRoute {
-            domain: it.domain,
-            path: it.path,
-            strip: it.strips,
-            port: it.port,
-            protocol: it.protocol,
-            tls: it.tls,
-            max_body_bytes: it.body_bytes_max,
-            redirect: it.redirect,
-            allow: it.allow,
-            basic_auth: it.logins.map(|it| secret(project, it)).transpose()?,
+            domain: route.domain,
+            path: route.path,
+            strip: route.strips,
+            port: route.port,
+            protocol: route.protocol,
+            tls: route.tls,
+            max_body_bytes: route.body_bytes_max,
+            redirect: route.redirect,
+            allow: route.allow,
+            basic_auth: route.logins.map(|logins| logins_secret(project, logins)).transpose()?,
             forward_auth,
             forward_auth_headers: headers.unwrap_or_default(),
         })
     };
+
     let Web { routes, canary, scale } = given.clone();
     Ok(ServiceWeb {
-        routes: routes.into_iter().map(route).collect::<Result<_, CliError>>()?,
+        routes: routes.into_iter().map(convert_route).collect::<Result<_, CliError>>()?,
         canary: canary.map(|Canary { steps, each_ms, errors_per_mille }| ServiceCanary {
             steps,
             each_ms,
@@ -73,7 +72,8 @@ fn options_of(route: &Route) -> RouteOptions {
     options
 }
 
-/// By service, for those that have any.
+/// By service: the options of each of its routes. Leaves out the services whose routes have only
+/// defaults.
 pub(super) fn route_options(project: &Project) -> BTreeMap<String, Vec<RouteOptions>> {
     let of_service = |web: &Web| Vec::from_iter(web.routes.iter().map(options_of));
     let all = project.services.iter().map(|(name, service)| (name.clone(), of_service(&service.web)));

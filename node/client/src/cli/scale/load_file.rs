@@ -81,7 +81,7 @@ fn time_of(text: &str, order: DateOrder) -> Option<u32> {
 }
 
 /// The first 40 characters, for a message.
-fn quoted(text: &str) -> String {
+fn excerpt(text: &str) -> String {
     format!("{:?}", text.chars().take(40).collect::<String>())
 }
 
@@ -98,11 +98,11 @@ fn columns(row: &StringRecord, head: &StringRecord, wanted: Option<&str>) -> Res
     let is_used =
         |at: &usize| *at != time && [row, head].iter().any(|it| it.get(*at).is_some_and(|it| !it.is_empty()));
     let others: Vec<usize> = (0..row.len()).filter(is_used).collect();
-    let headings = || head.iter().take(20).map(quoted).collect::<Vec<_>>().join(", ");
+    let headings = || head.iter().take(20).map(excerpt).collect::<Vec<_>>().join(", ");
     match (named(wanted.unwrap_or("value")), wanted, &others[..]) {
         (Some(load), ..) | (None, None, &[load]) if load != time => Ok((time, load)),
         (_, Some(name), _) => {
-            Err(format!("no column of loads is called {}; it has {}", quoted(name), headings()))
+            Err(format!("no column of loads is called {}; it has {}", excerpt(name), headings()))
         }
         (.., []) => Err("the row has a time, but no load beside it".to_owned()),
         _ if head.is_empty() => Err("there are several columns; add headings, and use --column".to_owned()),
@@ -111,7 +111,7 @@ fn columns(row: &StringRecord, head: &StringRecord, wanted: Option<&str>) -> Res
 }
 
 fn no_time(text: &str) -> String {
-    format!("{} is not a time; write it as 2026-03-01 14:00:00, or as seconds since 1970", quoted(text))
+    format!("{} is not a time; write it as 2026-03-01 14:00:00, or as seconds since 1970", excerpt(text))
 }
 
 /// Reads numbers with a decimal point, or all with a decimal comma.
@@ -138,7 +138,7 @@ impl Numbers {
     fn read(&mut self, text: &str) -> Result<f64, String> {
         let load =
             self.plain(text).and_then(|plain| plain.parse::<f64>().ok()).filter(|it| it.abs() <= LOAD_MAX);
-        load.ok_or_else(|| format!("{} is not a load; write a plain number, such as 1840.5", quoted(text)))
+        load.ok_or_else(|| format!("{} is not a load; write a plain number, such as 1840.5", excerpt(text)))
     }
 
     fn plain(&mut self, text: &str) -> Option<String> {
@@ -147,7 +147,7 @@ impl Numbers {
         let between = [if mark == '.' { ',' } else { '.' }, ' ', '\u{a0}', '\u{202f}'];
         let Some((whole, decimals)) = text.split_once(mark) else { return ungrouped(text, &between) };
         match !self.is_english && !whole.contains(between) && ungrouped(text, &[mark]).is_some() {
-            true => _ = self.doubtful.get_or_insert_with(|| quoted(text)),
+            true => _ = self.doubtful.get_or_insert_with(|| excerpt(text)),
             false => self.is_mark_certain = true,
         }
         let whole = ungrouped(whole, &between).filter(|_| *self.mark.get_or_insert(mark) == mark)?;
@@ -164,7 +164,7 @@ pub(super) fn parse(text: &str, column: Option<&str>) -> Result<LoadFile, String
     match (read(DateOrder::DayFirst), read(DateOrder::MonthFirst)) {
         (Ok(one), Ok(other)) if one != other => Err(format!(
             "no date tells whether the day or the month comes first, as in {}; write them as 2026-03-01",
-            quoted(&one.times[0])
+            excerpt(&one.times[0])
         )),
         (Ok(file), _) | (_, Ok(file)) => Ok(file),
         // The right order gets further.

@@ -6,15 +6,16 @@ use clap::Args;
 use longshore_api::types::*;
 use longshore_compose::Project;
 
-use super::super::{UpArgs, follow, put_on_record};
+use super::super::progress::without_numbers;
+use super::super::up::{put_on_record, report_notes};
+use super::super::{UpArgs, follow};
 use super::lifecycle::{exit_with, stop_services};
 use super::logs::{LogReader, POLL};
-use super::members::{exit_of_service, has_started_all, is_rolling, members};
-use super::up::report_notes;
+use super::members::{exit_of_service, has_started_all, members};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::printable;
-use crate::cli::project_lookup::find;
+use crate::cli::project_lookup::{find, is_rolling};
 use crate::cli::project_view;
 use crate::cli::signals;
 
@@ -64,18 +65,23 @@ pub(super) struct AttachOptions {
 /// The services of an attached `up`.
 pub(super) struct Attachment {
     options: AttachOptions,
-    /// They are stopped at the end.
+    /// All services of the deploy. They are stopped at the end.
     all: Vec<String>,
+    /// Those whose output is printed.
     shown: Vec<String>,
-    /// Their exits end the command.
+    /// Those whose exits end the command.
     watched: Vec<String>,
 }
 
 impl AttachOptions {
+    /// Whether the line has an option that only works without `--detach`.
     pub(super) fn is_asked_for(&self) -> bool {
-        self.aborts_at(1) || self.attach_dependencies || !self.attach.is_empty()
+        let may_abort =
+            self.abort_on_container_exit || self.abort_on_container_failure || self.exit_code_from.is_some();
+        may_abort || self.attach_dependencies || !self.attach.is_empty()
     }
 
+    /// Whether a container's exit with this code stops all the others.
     fn aborts_at(&self, exit_code: i64) -> bool {
         if self.abort_on_container_failure {
             return exit_code != 0;
@@ -83,13 +89,14 @@ impl AttachOptions {
         self.abort_on_container_exit || self.exit_code_from.is_some()
     }
 
-    /// `named`: the services on the command line.
+    /// Decides which services are shown and watched. `named`: the services on the command line.
     pub(super) fn plan(&self, project: &Project, named: &[String]) -> Result<Attachment, CliError> {
         let all = Vec::from_iter(project.services.keys().cloned());
         if let Some(name) = self.attach.iter().chain(&self.exit_code_from).find(|name| !all.contains(name)) {
             return Err(CliError::new(Exit::Usage, format!("{name:?} is not a service of this deploy"))
                 .hint(format!("it has {}", all.join(", "))));
         }
+
         let mut shown = if !self.attach.is_empty() {
             self.attach.clone()
         } else if named.is_empty() || self.attach_dependencies {
@@ -98,8 +105,13 @@ impl AttachOptions {
             named.to_vec()
         };
         shown.retain(|name| !self.no_attach.contains(name));
+
         let mut watched = if named.is_empty() { shown.clone() } else { named.to_vec() };
-        watched.extend(self.exit_code_from.clone().filter(|name| !watched.contains(name)));
+        if let Some(name) = &self.exit_code_from
+            && !watched.contains(name)
+        {
+            watched.push(name.clone());
+        }
         Ok(Attachment { options: self.clone(), all, shown, watched })
     }
 }
@@ -109,8 +121,9 @@ struct Observer {
     attachment: Attachment,
     project: String,
     logs: LogReader,
-    /// By service: what it last waited for, and its first exit code.
+    /// By service: what it last waited for.
     waits: BTreeMap<String, String>,
+    /// By service: its first exit code.
     exits: BTreeMap<String, i64>,
     has_reported_the_deploy: bool,
 }
@@ -126,6 +139,7 @@ pub(super) async fn up(
     let query = LogsQuery { follow: true, timestamps: options.timestamps, ..LogsQuery::default() };
     let colour = cli.terminal.stdout_colour && !options.no_color;
     let mut logs = LogReader::new(query, options.no_log_prefix, colour);
+    // Containers that run already show only their new output.
     if let Some(view) = &known {
         let earlier = members(&cli.client, view, &attachment.shown).await?;
         logs.skip_past_output(&cli.client, &earlier).await?;
@@ -165,7 +179,8 @@ pub(super) async fn up(
 }
 
 impl Observer {
-    /// Returns the exit code that aborts the command. `None`: all containers have ended.
+    /// Prints progress and output. Returns the exit code that aborts the command, or `None` once
+    /// all watched containers have ended.
     async fn until_the_end(&mut self, cli: &mut CliContext<'_>) -> Result<Option<i64>, CliError> {
         loop {
             let view = match find(&cli.client, &self.project).await {
@@ -178,6 +193,7 @@ impl Observer {
                 }
                 Err(error) => return Err(error.into()),
             };
+
             let shown = members(&cli.client, &view, &self.attachment.shown).await?;
             self.logs.open(&cli.client, &shown).await?;
             self.report_progress(cli, &view);
@@ -190,10 +206,12 @@ impl Observer {
             if is_rolling(&view) {
                 continue;
             }
-            if !std::mem::replace(&mut self.has_reported_the_deploy, true) {
+            if !self.has_reported_the_deploy {
+                self.has_reported_the_deploy = true;
                 self.report_deploy(cli, &view)?;
             }
-            let mut watched = view.services.iter().filter(|it| self.attachment.watched.contains(&it.name));
+            let mut watched =
+                view.services.iter().filter(|service| self.attachment.watched.contains(&service.name));
             if watched.all(follow::has_stopped) {
                 return Ok(None);
             }
@@ -204,13 +222,14 @@ impl Observer {
         for service in &view.services {
             let Some(waiting) = &service.waiting else { continue };
             // Numbers in brackets change all the time, and would bury the containers' output.
-            let words = waiting.split('(').next().unwrap_or_default().to_owned();
+            let words = without_numbers(waiting).to_owned();
             if self.waits.insert(service.name.clone(), words.clone()) != Some(words) {
                 cli.terminal.report(&format!("{} {}\n", service.name, printable(waiting)));
             }
         }
     }
 
+    /// Prints the result of a deploy that has ended, and fails if Compose would have failed too.
     fn report_deploy(&self, cli: &mut CliContext<'_>, view: &ProjectView) -> Result<(), CliError> {
         if has_started_all(view, &self.attachment.all) {
             return Ok(());
@@ -220,21 +239,27 @@ impl Observer {
         Ok(())
     }
 
-    /// Returns the code of a new exit that aborts the command.
+    /// Reports the services that have exited since the last call. Returns the code of the first one
+    /// whose exit aborts the command.
     fn note_exits(&mut self, cli: &mut CliContext<'_>, view: &ProjectView) -> Option<i64> {
         let mut aborting = None;
         for name in &self.attachment.watched {
-            let Some(code) = exit_of_service(view, name).filter(|_| !self.exits.contains_key(name)) else {
+            if self.exits.contains_key(name) {
                 continue;
-            };
+            }
+            let Some(code) = exit_of_service(view, name) else { continue };
+
             self.exits.insert(name.clone(), code);
             cli.terminal.report(&format!("{name} exited with code {code}\n"));
-            aborting = aborting.or(self.attachment.options.aborts_at(code).then_some(code));
+            if aborting.is_none() && self.attachment.options.aborts_at(code) {
+                aborting = Some(code);
+            }
         }
         aborting
     }
 
-    /// A rollback can remove a container before its output was read.
+    /// Prints the last output of a failed container from the deploy's record, if a rollback has
+    /// removed the container before its log was read.
     fn report_lost_output(&self, cli: &mut CliContext<'_>, view: &ProjectView) {
         let unread = view.failure.iter().filter(|failure| !self.logs.has_read(&failure.service));
         for line in unread.flat_map(|failure| failure.output.lines()) {
@@ -248,15 +273,19 @@ impl Observer {
         self.logs.print_rest(cli).await
     }
 
-    /// The service of `--exit-code-from` may have been stopped because another one has exited.
+    /// The command's exit code: that of the service of `--exit-code-from`, or else the one that has
+    /// aborted it.
     async fn final_code(&self, cli: &CliContext<'_>, first_code: i64) -> Result<i64, CliError> {
         let Some(name) = &self.attachment.options.exit_code_from else { return Ok(first_code) };
         if let Some(code) = self.exits.get(name) {
             return Ok(*code);
         }
+
+        // This command has stopped the service, because another one has exited.
         let view = cli.client.inspect_project(&self.project).await?;
         let stopped = members(&cli.client, &view, std::slice::from_ref(name)).await?;
-        let code = exit_of_service(&view, name).or(stopped.iter().find_map(|it| it.container.exit_code));
+        let code =
+            exit_of_service(&view, name).or(stopped.iter().find_map(|member| member.container.exit_code));
         code.ok_or_else(|| CliError::new(Exit::Failed, format!("{name} has not run")))
     }
 }

@@ -45,7 +45,7 @@ pub(super) struct ConfigOptions {
 }
 
 impl ConfigOptions {
-    /// `None`: no list was asked for.
+    /// The names that an option such as `--services` asks for. `None`: no list was asked for.
     fn list(&self, project: Project) -> Option<Vec<String>> {
         if self.services {
             Some(project.services.into_keys().collect())
@@ -54,13 +54,14 @@ impl ConfigOptions {
         } else if self.networks {
             Some(project.networks.into_keys().collect())
         } else if self.images {
-            let images = project
-                .services
-                .iter()
+            let services = project.services.iter();
+            let images = services
                 .map(|(name, service)| service.image.clone().unwrap_or_else(|| project.usual_image(name)));
             Some(images.collect())
+        } else if self.all_profiles {
+            Some(project.profiles.into_iter().collect())
         } else {
-            self.all_profiles.then(|| project.profiles.into_iter().collect())
+            None
         }
     }
 }
@@ -70,7 +71,7 @@ pub(super) fn config(
     options: &ConfigOptions,
     terminal: &mut Terminal,
 ) -> Result<(), CliError> {
-    let input = files.input_for(&options.named, false);
+    let input = files.input_for(&options.named);
     let shows_values = options.show_values || !files.is_short;
     let (project, merged) = longshore_compose::merged(&input, shows_values).map_err(usage)?;
     check_schedules(&project)?;
@@ -79,8 +80,10 @@ pub(super) fn config(
         return Ok(());
     }
 
-    let text =
-        options.list(project).map_or(merged, |names| names.into_iter().map(|name| name + "\n").collect());
+    let text: String = match options.list(project) {
+        Some(names) => names.into_iter().map(|name| name + "\n").collect(),
+        None => merged,
+    };
     match &options.output {
         Some(path) => std::fs::write(path, text).map_err(|error| {
             CliError::new(Exit::Failed, format!("cannot write {}: {error}", path.display()))

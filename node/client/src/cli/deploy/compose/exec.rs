@@ -45,6 +45,7 @@ pub(super) struct ProcessOptions {
 }
 
 impl ProcessOptions {
+    /// What of the user's terminal the process gets.
     pub(super) fn attachment(&self, terminal: &Terminal) -> AttachOptions {
         let usual = AttachOptions::like_compose(terminal);
         AttachOptions {
@@ -87,6 +88,7 @@ pub(super) async fn exec(
     if command.is_empty() {
         return Err(CliError::new(Exit::Usage, "the command is missing").hint("add one, such as `sh`"));
     }
+
     let selection = files.select_deployed(cli, &words).await?;
     let container = running_container(&selection.view, &words[0], index, None)?;
     let name = container.name.clone();
@@ -98,6 +100,8 @@ pub(super) async fn exec(
         let args = ExecArgs { env, user, workdir, on, interactive, tty, index: None, name, command };
         return exec::exec(cli, args).await;
     }
+
+    // `--detach`: attach to the command, and leave at once, as Ctrl-P Ctrl-Q would.
     let exec = ExecRequest { command, env: streams::with_values(cli, env), user, working_dir: workdir, on };
     let request = AttachRequest { exec, terminal: None, files: None };
     let mut watch = cli.client.attach(&name, &request, stream::iter([InputView::Leave])).await?;
@@ -126,6 +130,7 @@ pub(super) async fn copy(
                 .hint("write it as SERVICE:PATH, such as web:/etc/hosts"));
         }
     };
+
     let selection = files.select_deployed(cli, &[service.to_owned()]).await?;
     let mut found = members(&cli.client, &selection.view, &selection.services).await?;
     found.retain(|member| index.is_none_or(|index| index == member.number));
@@ -133,7 +138,9 @@ pub(super) async fn copy(
         return Err(CliError::new(Exit::Failed, format!("{service} has no such container"))
             .hint(format!("longshore ls {}", selection.view.name)));
     }
-    // Standard input can be read only once.
+
+    // An upload goes to all containers, unless it comes from standard input, which can be read only
+    // once.
     if !is_upload || from == "-" {
         found.truncate(1);
     }

@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use longshore_api::client::ClientError;
-use longshore_api::types::{ErrorCode, ProjectView, ServiceView};
+use longshore_api::types::{ProjectView, ServiceView};
 use longshore_compose::{Input, Project};
 
 use super::super::config::check_schedules;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::project_lookup::{has_service, last_known};
+use crate::cli::project_lookup::{has_service, if_found, last_known};
 use crate::cli::project_origin::{check_origin, check_origin_of_data};
+use crate::cli::project_source::is_in_file;
 
-/// What the options before the verb say.
+/// The compose files of a command line, with the options that stand before its verb.
 pub(super) struct Files {
     pub(super) input: Input,
-    /// See [`super::ComposeArgs::is_short`].
+    /// The user has typed `longshore VERB` without `compose`, and so expects Longshore's defaults.
     pub(super) is_short: bool,
     pub(super) is_dry_run: bool,
 }
@@ -40,7 +40,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Those that should have containers.
+    /// The selected services that should have containers.
     pub(super) fn with_containers(&self) -> Vec<String> {
         let is_meant = |service: &&ServiceView| service.wanted > 0 && self.services.contains(&service.name);
         self.view.services.iter().filter(is_meant).map(|service| service.name.clone()).collect()
@@ -49,24 +49,31 @@ impl Selection {
 
 pub(super) fn load(input: &Input) -> Result<Project, CliError> {
     let project = longshore_compose::load(input).map_err(usage)?;
-    check_schedules(&project).map(|()| project)
+    check_schedules(&project)?;
+    Ok(project)
 }
 
 pub(super) fn usage(error: longshore_compose::Error) -> CliError {
     CliError::new(Exit::Usage, error.to_string())
 }
 
-pub(super) fn is_in_file(project: &Project, service: &str) -> bool {
-    project.services.contains_key(service) || project.others.contains(service)
-}
-
 impl Files {
-    /// For these services, or all.
-    pub(super) fn input_for(&self, services: &[String], skips_dependencies: bool) -> Input {
-        Input { services: services.to_vec(), skips_dependencies, ..self.input.clone() }
+    /// The loader's input for these services and their dependencies, or for all if there are none.
+    pub(super) fn input_for(&self, services: &[String]) -> Input {
+        Input { services: services.to_vec(), skips_dependencies: false, ..self.input.clone() }
     }
 
-    /// Without a policy, Compose pulls only a missing image, and `longshore up` asks the registry.
+    /// Loads these services, or all if there are none.
+    pub(super) fn load_services(
+        &self,
+        services: &[String],
+        with_dependencies: bool,
+    ) -> Result<Project, CliError> {
+        load(&Input { skips_dependencies: !with_dependencies, ..self.input_for(services) })
+    }
+
+    /// Applies `--pull` to all services. Without a policy, Compose pulls only a missing image, and
+    /// `longshore up` asks the registry.
     pub(super) fn set_pull_policy(&self, project: &mut Project, asked: PullPolicy) {
         for service in project.services.values_mut() {
             let policy = match asked {
@@ -81,7 +88,7 @@ impl Files {
         }
     }
 
-    /// The project's name, and the folder if that has given the name.
+    /// The project's name, and its folder unless the user has named the project.
     fn locate(&self) -> Result<(String, Option<PathBuf>), CliError> {
         if let Some(name) = &self.input.name {
             return Ok((name.clone(), None));
@@ -94,20 +101,18 @@ impl Files {
         }
     }
 
-    /// The `named` services, or else those of the active profiles. `None`: the fleet has no such
-    /// project, which is no error for most verbs.
+    /// Selects the `named` services, or else those of the active profiles. `None`: the fleet has no
+    /// such project, which is no error for most verbs.
     pub(super) async fn select(
         &self,
         cli: &CliContext<'_>,
         named: &[String],
     ) -> Result<Option<Selection>, CliError> {
         let (name, folder) = self.locate()?;
+        // With only `-p NAME`, a compose file in this folder may be that of another project.
         let is_only_named = self.input.name.is_some() && self.input.files.is_empty();
         let file = if is_only_named { None } else { longshore_compose::load(&self.input).ok() };
-        let view = match last_known(&cli.client, &name).await {
-            Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => None,
-            found => Some(found?),
-        };
+        let view = if_found(last_known(&cli.client, &name).await)?;
 
         let is_known = |service: &String| {
             file.as_ref().is_some_and(|file| is_in_file(file, service))
@@ -122,13 +127,13 @@ impl Files {
                 .map_err(|error| error.hint(format!("if you mean it, add `-p {name}`")))?;
         }
 
-        let is_meant = |service: &String| match &file {
-            _ if !named.is_empty() => named.contains(service),
-            Some(file) => file.services.contains_key(service),
-            None => true,
-        };
-        let deployed = view.services.iter().chain(&view.jobs).map(|service| service.name.clone());
-        let services = deployed.filter(is_meant).collect();
+        let deployed = view.services.iter().chain(&view.jobs);
+        let mut services = Vec::from_iter(deployed.map(|service| service.name.clone()));
+        if !named.is_empty() {
+            services.retain(|service| named.contains(service));
+        } else if let Some(file) = &file {
+            services.retain(|service| file.services.contains_key(service));
+        }
         Ok(Some(Selection { view, services, file }))
     }
 
@@ -145,10 +150,12 @@ impl Files {
         cli: &CliContext<'_>,
         named: &[String],
     ) -> Result<Selection, CliError> {
-        let found = self.select(cli, named).await?;
-        found.filter(|selection| !selection.with_containers().is_empty()).ok_or_else(|| {
-            let what = if named.is_empty() { "the project".to_owned() } else { named.join(", ") };
-            CliError::new(Exit::Failed, format!("{what} has no container")).hint("`up -d` creates it")
-        })
+        if let Some(selection) = self.select(cli, named).await?
+            && !selection.with_containers().is_empty()
+        {
+            return Ok(selection);
+        }
+        let what = if named.is_empty() { "the project".to_owned() } else { named.join(", ") };
+        Err(CliError::new(Exit::Failed, format!("{what} has no container")).hint("`up -d` creates it"))
     }
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use longshore_api::types::*;
-use longshore_compose::{Project, Service};
+use longshore_compose::Project;
 
-use super::super::builds::Builds;
+use super::super::builds::{Builds, may_pull};
 use super::super::mounts::Packer;
 use super::super::prebuilt::{BuildHost, BuildOverrides};
-use super::files::{Files, load};
+use super::files::Files;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit, render_error};
 use crate::cli::project_lookup::find;
@@ -83,7 +83,7 @@ pub(super) struct PushOptions {
 
 async fn host_of(cli: &CliContext<'_>, project: &Project, is_quiet: bool) -> Result<BuildHost, CliError> {
     let known = find(&cli.client, &project.name).await?;
-    Ok(BuildHost::new(&project.name, known.as_ref(), is_quiet))
+    Ok(BuildHost::new(&project.name, known.as_ref()).with_quiet(is_quiet))
 }
 
 pub(super) async fn build(
@@ -91,15 +91,16 @@ pub(super) async fn build(
     files: &Files,
     options: BuildOptions,
 ) -> Result<(), CliError> {
-    let project = load(&files.input_for(&options.services, !options.with_dependencies))?;
+    let project = files.load_services(&options.services, options.with_dependencies)?;
     let mut args = with_values(cli, options.build_arg);
+    // A name that this environment lacks overrides nothing.
     args.retain(|arg| arg.contains('='));
     let overrides = BuildOverrides { args, no_cache: options.no_cache, pull: options.pull };
 
     let mut host = host_of(cli, &project, options.quiet).await?;
     let limit = cli.client.list_contexts().await?.context_max_bytes;
-    let mut packer = Packer::new(&project, None, limit, true);
-    let mut builds = Builds::new(&project, true);
+    let mut packer = Packer::new(&project, None, limit);
+    let mut builds = Builds::forced(&project);
     for (name, service) in &project.services {
         if service.build.is_some() {
             let mut request = ServiceRequest { name: name.clone(), ..ServiceRequest::default() };
@@ -107,7 +108,12 @@ pub(super) async fn build(
             Box::pin(host.build(cli, &request, &overrides)).await?;
         }
     }
-    if options.push { push_images(cli, &project, &host, false).await } else { Ok(()) }
+
+    if options.push {
+        let may_fail = false;
+        push_images(cli, &project, &host, may_fail).await?;
+    }
+    Ok(())
 }
 
 pub(super) async fn pull(
@@ -115,20 +121,22 @@ pub(super) async fn pull(
     files: &Files,
     options: PullOptions,
 ) -> Result<(), CliError> {
-    let project = load(&files.input_for(&options.services, !options.include_deps))?;
+    let project = files.load_services(&options.services, options.include_deps)?;
     let host = host_of(cli, &project, options.quiet).await?;
-    let is_pulled = |service: &&Service| {
-        let never_pulls =
-            service.always_builds || service.options.get("pull").is_some_and(|it| *it == ["never"]);
-        let is_left_out = options.ignore_buildable && service.build.is_some();
-        !never_pulls && !is_left_out && service.cache.is_none()
-    };
-    let pulled = project.services.values().filter(is_pulled);
-    let images = BTreeSet::from_iter(pulled.filter_map(|service| service.image.clone()));
-    let built = built_images(&project);
 
+    let mut images = BTreeSet::new();
+    for service in project.services.values() {
+        let is_left_out = options.ignore_buildable && service.build.is_some();
+        // A service that the fleet's cache replaces needs no image.
+        if may_pull(service) && !is_left_out && service.cache.is_none() {
+            images.extend(service.image.clone());
+        }
+    }
+
+    let built = built_images(&project);
     let mut failures = Failures::default();
     for image in images {
+        // An image that no registry has can still be built.
         let may_fail = options.ignore_pull_failures || built.contains(&image);
         let ended = Box::pin(host.submit(cli, Action::Pull { images: vec![image] })).await;
         failures.note(cli, ended, may_fail)?;
@@ -141,7 +149,7 @@ pub(super) async fn push(
     files: &Files,
     options: PushOptions,
 ) -> Result<(), CliError> {
-    let project = load(&files.input_for(&options.services, !options.include_deps))?;
+    let project = files.load_services(&options.services, options.include_deps)?;
     let host = host_of(cli, &project, options.quiet).await?;
     push_images(cli, &project, &host, options.ignore_push_failures).await
 }
@@ -173,9 +181,12 @@ async fn push_images(
 
 /// Counts the images that have failed, so that the others are still tried.
 #[derive(Default)]
-struct Failures(usize);
+struct Failures {
+    count: usize,
+}
 
 impl Failures {
+    /// Prints the failure of one image. Any other error, such as Ctrl-C, ends the command.
     fn note(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -187,7 +198,7 @@ impl Failures {
             Err(error) if may_fail => cli.terminal.report(&format!("warning: {error}\n")),
             Err(error) => {
                 cli.terminal.report(&render_error(&error, cli.terminal.stderr_colour));
-                self.0 += 1;
+                self.count += 1;
             }
             Ok(()) => {}
         }
@@ -195,7 +206,7 @@ impl Failures {
     }
 
     fn verdict(self, done: &str) -> Result<(), CliError> {
-        match self.0 {
+        match self.count {
             0 => Ok(()),
             count => Err(CliError::new(Exit::Failed, format!("{count} of the images could not be {done}"))),
         }

@@ -11,17 +11,19 @@ use longshore_core::{Instant, Runtime};
 
 use super::super::daily::Change;
 use super::super::{UpArgs, follow, remove};
-use super::files::{Files, PullPolicy, Selection, is_in_file, load};
-use super::members::{exit_of_service, is_rolling, members};
+use super::files::{Files, PullPolicy, Selection};
+use super::members::{exit_of_service, members};
 use super::up::{deploy_quietly, remove_containers};
-use crate::cli::args::{Format, args_of};
+use crate::cli::args::args_of;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::project_source::SourceArgs;
+use crate::cli::project_lookup::is_rolling;
+use crate::cli::project_source::{SourceArgs, is_in_file};
 
 const KILL: &str = "SIGKILL";
 const POLL: Duration = Duration::from_millis(200);
-/// Without a majority, a stop gets no answer.
+/// How long `kill` keeps containers frozen while it puts their stop on record. Without a majority,
+/// a stop gets no answer.
 const FROZEN_MAX: Duration = Duration::from_secs(3);
 /// Docker's time between the stop signal and SIGKILL.
 const USUAL_GRACE_S: u32 = 10;
@@ -108,7 +110,8 @@ pub(super) fn exit_with(code: i64) -> Result<(), CliError> {
     Err(CliError::quiet(Exit::Command(u8::try_from(code).unwrap_or(u8::MAX))))
 }
 
-/// The fleet refuses to stop, start or restart services during a deploy.
+/// Waits for the end of a deploy, during which the fleet refuses to stop, start or restart
+/// services.
 async fn until_settled(cli: &mut CliContext<'_>, project: &str) -> Result<ProjectView, CliError> {
     let mut view = cli.client.inspect_project(project).await?;
     if is_rolling(&view) {
@@ -121,6 +124,7 @@ async fn until_settled(cli: &mut CliContext<'_>, project: &str) -> Result<Projec
     Ok(view)
 }
 
+/// Stops services, and waits for that. With `timeout_s`, kills the containers that take longer.
 pub(super) async fn stop_services(
     cli: &mut CliContext<'_>,
     project: &str,
@@ -139,7 +143,7 @@ pub(super) async fn stop_services(
     }
 
     let client = cli.client.clone();
-    let stop = Box::pin(Change::Stop.run(cli, (project.to_owned(), services.clone()), Format::Table, false));
+    let stop = Box::pin(Change::Stop.run(cli, project, services.clone()));
     let Some(seconds) = timeout_s else { return stop.await };
     let kill = Box::pin(kill_laggards(&client, project, &services, Duration::from_secs(seconds.into())));
     tokio::select! {
@@ -149,19 +153,21 @@ pub(super) async fn stop_services(
     }
 }
 
-/// Each service has its own time, since it is only stopped after those that depend on it.
+/// Kills the containers that have been stopping for longer than `grace`. Each service has its own
+/// time, since it is only stopped after those that depend on it.
 async fn kill_laggards(client: &Client, project: &str, services: &[String], grace: Duration) -> Infallible {
     let mut stopping_since = BTreeMap::new();
     loop {
         Runtime::sleep(POLL).await;
         let Ok(view) = client.inspect_project(project).await else { continue };
+
         let mut late = Vec::new();
         for service in view.services.iter().filter(|service| services.contains(&service.name)) {
-            let is_stopping = service.containers.iter().any(|container| container.state == "stopping");
-            if is_stopping
-                && stopping_since.entry(service.name.clone()).or_insert_with(Instant::now).elapsed() >= grace
-            {
-                late.push(service.name.clone());
+            if service.containers.iter().any(|container| container.state == "stopping") {
+                let since = stopping_since.entry(service.name.clone()).or_insert_with(Instant::now);
+                if since.elapsed() >= grace {
+                    late.push(service.name.clone());
+                }
             }
         }
         // If that fails, the stop ends them at the end of their `stop_grace_period`.
@@ -169,7 +175,7 @@ async fn kill_laggards(client: &Client, project: &str, services: &[String], grac
     }
 }
 
-/// Returns the services that had a running container.
+/// Sends a signal to the running containers of these services. Returns the services that had one.
 async fn send_signal(
     client: &Client,
     view: &ProjectView,
@@ -182,7 +188,7 @@ async fn send_signal(
         let request = SignalRequest::new(signal.to_owned(), Some(member.container.node.clone()));
         client.signal(&member.container.id, &request).await?;
     }
-    Ok(running.into_iter().map(|member| member.service).collect())
+    Ok(running.into_iter().map(|member| member.service.name.clone()).collect())
 }
 
 pub(super) async fn stop(
@@ -201,7 +207,7 @@ pub(super) async fn start(
 ) -> Result<(), CliError> {
     let Selection { view, services, .. } = files.select_deployed(cli, &options.services).await?;
     until_settled(cli, &view.name).await?;
-    Change::Start.run(cli, (view.name, services), Format::Table, false).await
+    Change::Start.run(cli, &view.name, services).await
 }
 
 pub(super) async fn restart(
@@ -215,11 +221,14 @@ pub(super) async fn restart(
     if services.is_empty() {
         return Ok(());
     }
+
     until_settled(cli, &project).await?;
+
+    // A restart has no time limit of its own, so a shorter one needs a stop first.
     if options.timeout.is_some_and(|seconds| seconds < USUAL_GRACE_S) {
         stop_services(cli, &project, &services, options.timeout).await?;
     }
-    Change::Restart.run(cli, (project, services), Format::Table, false).await
+    Change::Restart.run(cli, &project, services).await
 }
 
 pub(super) async fn kill(
@@ -229,22 +238,24 @@ pub(super) async fn kill(
 ) -> Result<(), CliError> {
     let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
     let signal = options.signal.to_uppercase();
-    let is_final = [KILL, "KILL", "9"].contains(&signal.as_str());
-    if is_final {
+    let is_sigkill = [KILL, "KILL", "9"].contains(&signal.as_str());
+    if is_sigkill {
         // Whatever this says, the containers must be killed; the stop below reports its failures.
         let _ = freeze_and_stop(&cli.client, &selection).await;
     }
+
     let signalled = send_signal(&cli.client, &selection.view, &selection.services, &signal).await?;
     if signalled.is_empty() {
         cli.terminal.report("no container runs\n");
-    } else if is_final {
+    } else if is_sigkill {
         stop_services(cli, &selection.view.name, &signalled, Some(0)).await?;
     }
     Ok(())
 }
 
-/// Docker does not restart a container that a user has killed, so the stop is put on record first. A
-/// frozen process cannot act on its stop signal.
+/// Prepares a SIGKILL. Docker does not restart a container that a user has killed, and so the fleet
+/// must not: the stop is put on record first. The containers are frozen before that, so that they
+/// cannot act on their stop signal.
 async fn freeze_and_stop(client: &Client, selection: &Selection) -> Result<(), ClientError> {
     let services = send_signal(client, &selection.view, &selection.services, "SIGSTOP").await?;
     if !services.is_empty() {
@@ -260,55 +271,83 @@ pub(super) async fn down(
     options: DownOptions,
 ) -> Result<(), CliError> {
     let Some(mut selection) = files.select(cli, &options.services).await? else { return Ok(()) };
-    let name = selection.view.name.clone();
     add_dependants(&mut selection);
-    let file = selection.file.as_ref();
-    let removes_orphans = options.remove_orphans || file.is_some_and(|file| file.removes_orphans);
-    let is_orphan = |name: &str| file.is_some_and(|file| !is_in_file(file, name));
-    let stays = |service: &&ServiceView| {
-        let goes = selection.services.contains(&service.name) || removes_orphans && is_orphan(&service.name);
-        service.wanted > 0 && !goes
-    };
-    let staying = Vec::from_iter(selection.view.services.iter().filter(stays).map(|it| it.name.clone()));
+    let name = &selection.view.name;
+    let removes_orphans =
+        options.remove_orphans || selection.file.as_ref().is_some_and(|file| file.removes_orphans);
+    let staying = staying_services(&selection, removes_orphans);
+    // Compose leaves orphans and other profiles alone. A plain `longshore down` removes them too.
     let removes_all = staying.is_empty() || files.is_short && options.services.is_empty();
-    if options.volumes && !removes_all {
-        let message =
-            format!("--volumes deletes those of the whole project, but {} would stay", staying.join(", "));
-        return Err(CliError::new(Exit::Usage, message).hint(format!("longshore down --volumes -p {name}")));
-    }
+    let staying = staying.join(", ");
+
     if options.volumes {
+        if !removes_all {
+            let message = format!("--volumes deletes those of the whole project, but {staying} would stay");
+            return Err(
+                CliError::new(Exit::Usage, message).hint(format!("longshore down --volumes -p {name}"))
+            );
+        }
         files.check_owner_of_data(&selection.view)?;
     }
 
     if options.timeout.is_some() {
-        stop_services(cli, &name, &selection.services, options.timeout).await?;
+        stop_services(cli, name, &selection.services, options.timeout).await?;
     }
-    if !removes_all {
-        remove_services(cli, files, &selection.with_containers(), removes_orphans).await?;
-        cli.terminal.report(&format!(
-            "note: {name} keeps {}; `longshore down {name}` removes all\n",
-            staying.join(", ")
-        ));
-        return Ok(());
+    if removes_all {
+        return remove::down(cli, whole_project_args(files, name, &options)?).await;
     }
-    let mut words = vec!["-p", name.as_str()];
-    words.extend(options.volumes.then_some("--volumes"));
-    words.extend((options.volumes && !files.is_short).then_some("--keep-folders"));
-    // Compose does not ask.
-    words.extend((!files.is_short).then_some("--yes"));
-    remove::down(cli, args_of(&words)?).await
+    remove_services(cli, files, &selection.with_containers(), removes_orphans).await?;
+    cli.terminal.report(&format!("note: {name} keeps {staying}; `longshore down {name}` removes all\n"));
+    Ok(())
 }
 
+/// The services that still have containers after `down` has removed the selected ones.
+fn staying_services(selection: &Selection, removes_orphans: bool) -> Vec<String> {
+    let mut staying = Vec::new();
+    for service in &selection.view.services {
+        let is_orphan = selection.file.as_ref().is_some_and(|file| !is_in_file(file, &service.name));
+        let goes = selection.services.contains(&service.name) || removes_orphans && is_orphan;
+        if service.wanted > 0 && !goes {
+            staying.push(service.name.clone());
+        }
+    }
+    staying
+}
+
+/// The arguments with which `longshore down` does what this line asks for.
+fn whole_project_args(
+    files: &Files,
+    project: &str,
+    options: &DownOptions,
+) -> Result<remove::DownArgs, CliError> {
+    let mut words = vec!["-p", project];
+    if options.volumes {
+        words.push("--volumes");
+    }
+    // Compose deletes no folders, and does not ask.
+    if !files.is_short {
+        if options.volumes {
+            words.push("--keep-folders");
+        }
+        words.push("--yes");
+    }
+    args_of(&words)
+}
+
+/// Also selects the services that depend on the selected ones, directly or not.
 fn add_dependants(selection: &mut Selection) {
-    let Selection { services, file: Some(file), .. } = selection else { return };
-    while let Some((name, _)) = file.services.iter().find(|(name, service)| {
-        !services.contains(name) && service.depends_on.keys().any(|needed| services.contains(needed))
-    }) {
-        services.push(name.clone());
+    let Selection { services: selected, file: Some(file), .. } = selection else { return };
+    loop {
+        let dependant = file.services.iter().find(|(name, service)| {
+            !selected.contains(name) && service.depends_on.keys().any(|needed| selected.contains(needed))
+        });
+        let Some((name, _)) = dependant else { return };
+        selected.push(name.clone());
     }
 }
 
-/// The services stay in the project without containers, since others may depend on them.
+/// Removes the containers of these services, with a deploy. The services stay in the project, since
+/// others may depend on them. `prune`: orphans are removed too.
 async fn remove_services(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -318,7 +357,9 @@ async fn remove_services(
     if services.is_empty() {
         return Ok(());
     }
-    let mut project = load(&files.input_for(services, true))?;
+
+    let with_dependencies = false;
+    let mut project = files.load_services(services, with_dependencies)?;
     files.set_pull_policy(&mut project, PullPolicy::Missing);
     for (_, service) in project.services.iter_mut().filter(|(name, _)| services.contains(name)) {
         remove_containers(service);
@@ -333,17 +374,22 @@ pub(super) async fn remove(
 ) -> Result<(), CliError> {
     let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
     let mut services = selection.with_containers();
-    for service in selection.view.services.iter().filter(|service| !follow::has_stopped(service)) {
-        services.retain(|name| options.stop || *name != service.name);
+    if !options.stop {
+        for running in selection.view.services.iter().filter(|service| !follow::has_stopped(service)) {
+            services.retain(|name| *name != running.name);
+        }
     }
     if services.is_empty() {
         cli.terminal.report("no container is stopped; --stop also removes running ones\n");
         return Ok(());
     }
+
     cli.terminal.confirm(&format!("Remove the containers of {}?", services.join(", ")), options.force)?;
-    remove_services(cli, files, &services, false).await
+    let prune = false;
+    remove_services(cli, files, &services, prune).await
 }
 
+/// Exits with the code of the last service.
 pub(super) async fn wait(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -352,23 +398,31 @@ pub(super) async fn wait(
     let Selection { mut view, services, .. } = files.select_deployed(cli, &options.services).await?;
     let mut code = 0;
     for name in &services {
-        code = loop {
-            let service = view.services.iter().find(|service| service.name == *name);
-            let containers = service.map_or(&[][..], |service| &service.containers[..]);
-            let of_stopped = containers.iter().find(|it| it.state == "stopped").and_then(|it| it.exit_code);
-            if let Some(code) = exit_of_service(&view, name).or(of_stopped) {
-                break code;
-            }
-            if containers.is_empty() && !is_rolling(&view) {
-                return Err(CliError::new(Exit::Failed, format!("{name} has no container")));
-            }
-            let gone = || CliError::new(Exit::Failed, "the project was removed");
-            view = follow::look_again(cli, &view.name, "service").await?.ok_or_else(gone)?;
-        };
+        code = until_exited(cli, &mut view, name).await?;
         cli.print(&format!("{name} exited with code {code}\n"))?;
     }
+
     if options.down_project {
         remove::down(cli, args_of(&[&view.name])?).await?;
     }
     exit_with(code)
+}
+
+/// Returns the exit code of a service, once it has exited or was stopped. Keeps `view` up to date.
+async fn until_exited(cli: &mut CliContext<'_>, view: &mut ProjectView, name: &str) -> Result<i64, CliError> {
+    loop {
+        let service = view.services.iter().find(|service| service.name == name);
+        let containers = service.map(|service| service.containers.as_slice()).unwrap_or_default();
+        let stopped = containers.iter().find(|container| container.state == "stopped");
+        if let Some(code) = exit_of_service(view, name).or(stopped.and_then(|container| container.exit_code))
+        {
+            return Ok(code);
+        }
+        if containers.is_empty() && !is_rolling(view) {
+            return Err(CliError::new(Exit::Failed, format!("{name} has no container")));
+        }
+
+        let next = follow::look_again(cli, &view.name, "service").await?;
+        *view = next.ok_or_else(|| CliError::new(Exit::Failed, "the project was removed"))?;
+    }
 }

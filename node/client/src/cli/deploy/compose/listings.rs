@@ -114,7 +114,7 @@ fn state(container: &ContainerView) -> &'static str {
     }
 }
 
-/// In Docker's words, which scripts look for.
+/// The column STATUS, in Docker's words, which scripts look for.
 fn status(container: &ContainerView) -> String {
     match (container.state, container.health.as_deref()) {
         (ContainerStateView::Running, None) => "Up".to_owned(),
@@ -125,20 +125,16 @@ fn status(container: &ContainerView) -> String {
     }
 }
 
-fn service_of<'a>(view: &'a ProjectView, member: &Member) -> &'a ServiceView {
-    view.services
-        .iter()
-        .find(|service| service.name == member.service)
-        .expect("it was listed for its service")
-}
-
-/// Each as `ADDRESS:PORT->TARGET/PROTOCOL`. The proxy serves most, so the engine knows only the rest.
-fn ports(view: &ProjectView, member: &Member) -> Vec<String> {
-    let of_proxy = service_of(view, member).ports.iter().filter(|port| !port.ends_with("(host)"));
-    let spelled = |port: &String| {
-        if port.contains(':') { format!("{port}/tcp") } else { format!("0.0.0.0:{port}/tcp") }
-    };
-    of_proxy.map(spelled).chain(member.container.ports.iter().cloned()).collect()
+/// The published ports of a container, each as `ADDRESS:PORT->TARGET/PROTOCOL`. The proxy serves
+/// most, so the engine knows only the rest.
+fn ports(member: &Member) -> Vec<String> {
+    let mut ports = Vec::new();
+    for port in member.service.ports.iter().filter(|port| !port.ends_with("(host)")) {
+        let has_address = port.contains(':');
+        ports.push(if has_address { format!("{port}/tcp") } else { format!("0.0.0.0:{port}/tcp") });
+    }
+    ports.extend_from_slice(&member.container.ports);
+    ports
 }
 
 /// The address in a text of [`ports`] that leads to `target`. Both sides may be ranges.
@@ -149,32 +145,36 @@ fn published(text: &str, target: u16, protocol: &str) -> Option<String> {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
     };
+
     let inside = range(inside).filter(|range| range.contains(&target))?;
     let port = range(outside)?.start().checked_add(target - inside.start())?;
     Some(format!("{address}:{port}"))
 }
 
+/// All fields that `ps --format` can print.
 fn container_row(view: &ProjectView, member: &Member) -> Value {
     let container = &member.container;
+    let health = if member.is_up() { container.health.as_deref().unwrap_or_default() } else { "" };
+    let ports = if member.is_up() { ports(member).join(", ") } else { String::new() };
     json!({
         "ID": container.id,
         "Name": container.name,
         "Names": container.name,
-        "Image": service_of(view, member).image,
+        "Image": member.service.image,
         "Project": view.name,
-        "Service": member.service,
+        "Service": member.service.name,
         "Node": container.node,
         "Created": output::ago(Runtime::unix_time_ms().saturating_sub(container.created_at_ms)),
         "State": state(container),
         "Status": status(container),
-        "Health": container.health.as_deref().filter(|_| member.is_up()).unwrap_or_default(),
+        "Health": health,
         "ExitCode": container.exit_code.unwrap_or(0),
-        "Ports": if member.is_up() { ports(view, member).join(", ") } else { String::new() },
+        "Ports": ports,
     })
 }
 
-/// One field of each row, without repeats.
-fn only(field: &str, rows: &[Value]) -> String {
+/// One field of each row, a line for each value, without repeats.
+fn distinct_values(field: &str, rows: &[Value]) -> String {
     let mut lines = Vec::new();
     for value in rows.iter().filter_map(|row| row[field].as_str()) {
         let line = format!("{value}\n");
@@ -189,7 +189,7 @@ pub(super) async fn ps(cli: &mut CliContext<'_>, files: &Files, options: PsOptio
     let states = Vec::from_iter(options.status.iter().chain(&options.filter).map(String::as_str));
     let mut rows = Vec::new();
     if let Some(mut selection) = files.select(cli, &options.named).await? {
-        // Also those of other profiles, and orphans.
+        // Without names, Compose also lists the services of other profiles, and orphans.
         if options.named.is_empty() {
             selection.services = selection.view.services.iter().map(|service| service.name.clone()).collect();
         }
@@ -199,17 +199,20 @@ pub(super) async fn ps(cli: &mut CliContext<'_>, files: &Files, options: PsOptio
             } else {
                 states.contains(&state(&member.container))
             };
-            rows.extend(is_listed.then(|| container_row(&selection.view, &member)));
+            if is_listed {
+                rows.push(container_row(&selection.view, &member));
+            }
         }
     }
 
     if options.quiet || options.services {
-        return cli.print(&only(if options.quiet { "ID" } else { "Service" }, &rows));
+        return cli.print(&distinct_values(if options.quiet { "ID" } else { "Service" }, &rows));
     }
     let columns = ["Name", "Service", "Status", "Ports", "Node", "Created", "Image"];
     cli.print(&rows::render(&options.format, &columns, &rows, cli.terminal.stdout_colour)?)
 }
 
+/// Prints a table, or one JSON array. Only `ps` has a line of JSON for each row.
 fn print_list(
     cli: &mut CliContext<'_>,
     format: &str,
@@ -222,6 +225,14 @@ fn print_list(
     cli.print(&rows::render(format, columns, rows, cli.terminal.stdout_colour)?)
 }
 
+/// A container names its image by a digest, an id or a tag.
+fn runs_image(container: &ContainerView, image: &ImageView) -> bool {
+    let used = &container.image;
+    let has_digest = image.digest.as_ref().is_some_and(|digest| used.ends_with(digest.as_str()));
+    let has_name = image.id == *used || image.tags.iter().any(|tag| is_same_image(tag, used));
+    image.node == container.node && (has_digest || has_name)
+}
+
 pub(super) async fn images(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -231,23 +242,18 @@ pub(super) async fn images(
     if let Some(selection) = files.select(cli, &options.services).await? {
         let listed = cli.client.list_images(None).await?.images;
         for member in members(&cli.client, &selection.view, &selection.services).await? {
-            let ContainerView { node, name, image: used, .. } = &member.container;
-            let is_used = |image: &&ImageView| {
-                let has_digest = image.digest.as_ref().is_some_and(|digest| used.ends_with(digest.as_str()));
-                let has_name = image.id == *used || image.tags.iter().any(|tag| is_same_image(tag, used));
-                image.node == *node && (has_digest || has_name)
-            };
-            let image = listed.iter().find(is_used);
+            let image = listed.iter().find(|image| runs_image(&member.container, image));
             rows.push(json!({
-                "Container": name,
-                "Image": service_of(&selection.view, &member).image,
+                "Container": member.container.name,
+                "Image": member.service.image,
                 "ID": image.map(|image| image.id.trim_start_matches("sha256:")),
                 "Size": image.map(|image| output::bytes(image.size_bytes)),
             }));
         }
     }
+
     if options.quiet {
-        return cli.print(&only("ID", &rows));
+        return cli.print(&distinct_values("ID", &rows));
     }
     print_list(cli, &options.format, &["Container", "Image", "Size"], &rows)
 }
@@ -262,8 +268,9 @@ pub(super) async fn port(
     let found = members(&cli.client, &selection.view, &selection.services).await?;
     let member =
         found.iter().find(|member| member.is_up() && index.is_none_or(|index| index == member.number));
+
     let protocol = if protocol == Protocol::Udp { "/udp" } else { "/tcp" };
-    let all = member.map(|member| ports(&selection.view, member)).unwrap_or_default();
+    let all = member.map(ports).unwrap_or_default();
     match all.iter().find_map(|text| published(text, port, protocol)) {
         Some(address) => cli.print(&format!("{address}\n")),
         None => Err(CliError::new(
@@ -284,8 +291,11 @@ pub(super) async fn stats(
     if running.is_empty() {
         return Ok(());
     }
+
     let mut words = Vec::from_iter(running.iter().map(|member| member.container.id.as_str()));
-    words.extend(options.no_stream.then_some("--no-stream"));
+    if options.no_stream {
+        words.push("--no-stream");
+    }
     crate::cli::stats::stats(cli, args_of(&words)?).await
 }
 
@@ -300,8 +310,9 @@ pub(super) async fn projects(cli: &mut CliContext<'_>, options: ProjectsOptions)
             rows.push(json!({"Name": view.name, "Status": status, "Origin": view.origin}));
         }
     }
+
     if options.quiet {
-        return cli.print(&only("Name", &rows));
+        return cli.print(&distinct_values("Name", &rows));
     }
     print_list(cli, &options.format, &["Name", "Status", "Origin"], &rows)
 }

@@ -11,10 +11,10 @@ use longshore_core::{Instant, Runtime};
 
 use super::super::follow;
 use super::files::Files;
-use super::members::{Member, is_rolling, members};
+use super::members::{Member, members};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::project_lookup::last_known;
+use crate::cli::project_lookup::{is_not_found, is_rolling, last_known};
 use crate::cli::since::{parse_since, whole_seconds};
 use crate::cli::streams::Printer;
 
@@ -49,15 +49,18 @@ pub(super) struct LogsOptions {
     no_color: bool,
 }
 
-/// `None`: all lines.
+/// The value of `--tail`.
 #[derive(Debug, Clone, Copy)]
-struct Tail(Option<u32>);
+struct Tail {
+    /// `None`: all.
+    lines: Option<u32>,
+}
 
 fn parse_tail(text: &str) -> Result<Tail, &'static str> {
     if text == "all" {
-        return Ok(Tail(None));
+        return Ok(Tail { lines: None });
     }
-    text.parse().map(|lines| Tail(Some(lines))).map_err(|_| "write a number of lines, or all")
+    text.parse().map(|lines| Tail { lines: Some(lines) }).map_err(|_| "write a number of lines, or all")
 }
 
 pub(super) async fn logs(
@@ -68,11 +71,12 @@ pub(super) async fn logs(
     let Some(selection) = files.select(cli, &options.services).await? else { return Ok(()) };
     let query = LogsQuery {
         follow: options.follow,
-        tail: options.tail.0,
+        tail: options.tail.lines,
         last_s: options.since.map(whole_seconds),
         timestamps: options.timestamps,
         ..LogsQuery::default()
     };
+
     let colour = cli.terminal.stdout_colour && !options.no_color;
     let mut reader = LogReader::new(query, options.no_log_prefix, colour);
     reader.index = options.index;
@@ -92,6 +96,7 @@ pub(in crate::cli::deploy) async fn show_logs(
     reader.print_all(cli, view, services).await
 }
 
+/// What happens in the log of one container.
 enum Event {
     Output(OutputView),
     /// With the id of the container.
@@ -101,14 +106,18 @@ enum Event {
 
 /// A container whose log is being read, or was.
 struct Source {
-    service: String,
+    /// `None`: its earlier output was skipped.
+    service: Option<String>,
+    /// How often the container had restarted when its log was opened.
     restarts: u32,
+    /// When its log has ended.
     ended: Option<Instant>,
 }
 
 /// Reads the log of each container once, and again from its end after a restart.
 pub(super) struct LogReader {
     query: LogsQuery,
+    /// Only this container of each service, from 1.
     index: Option<u32>,
     /// Compose prints all to standard output, so that `| grep` sees it.
     merges_streams: bool,
@@ -120,6 +129,7 @@ pub(super) struct LogReader {
     lost: Option<String>,
 }
 
+/// The log of the container `id` as a stream, whose last event is always [`Event::Ended`].
 fn events(id: String, watch: Watch<OutputView>) -> BoxStream<'static, Event> {
     let output = stream::unfold(Some(watch), |watch| async move {
         let mut watch = watch?;
@@ -144,39 +154,43 @@ impl LogReader {
         }
     }
 
+    /// Prints the logs of these services. If the query follows them, also prints those of later
+    /// containers, until all have ended.
     async fn print_all(
         &mut self,
         cli: &mut CliContext<'_>,
         mut view: ProjectView,
         services: &[String],
     ) -> Result<(), CliError> {
+        let is_meant = |service: &&ServiceView| services.contains(&service.name);
         loop {
             let found = members(&cli.client, &view, services).await?;
             self.open(&cli.client, &found).await?;
-            let have_ended =
-                view.services.iter().filter(|it| services.contains(&it.name)).all(follow::has_stopped);
+            let have_ended = view.services.iter().filter(is_meant).all(follow::has_stopped);
             if !self.query.follow || have_ended && !is_rolling(&view) {
                 break;
             }
+
             self.print_for(cli, POLL).await?;
             match last_known(&cli.client, &view.name).await {
                 Ok(next) => view = next,
                 Err(error) if error.is_transient() => {}
-                Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => break,
+                Err(error) if is_not_found(&error) => break,
                 Err(error) => return Err(error.into()),
             }
         }
         self.print_rest(cli).await?;
 
-        let mut meant = view.services.iter().filter(|service| services.contains(&service.name));
-        let silent = meant.find_map(|service| service.containers.iter().find(|it| it.state == "unknown"));
-        match self.lost.take().or(silent.map(|it| format!("{} does not answer", it.node))) {
+        let mut containers = view.services.iter().filter(is_meant).flat_map(|service| &service.containers);
+        let unreachable = containers.find(|container| container.state == "unknown");
+        let silent_host = unreachable.map(|container| format!("{} does not answer", container.node));
+        match self.lost.take().or(silent_host) {
             Some(why) => Err(CliError::new(Exit::Partial, format!("the output is not complete: {why}"))),
             None => Ok(()),
         }
     }
 
-    /// Of these containers, only new lines are shown.
+    /// Begins to read these containers, but only the lines that they write from now on.
     pub(super) async fn skip_past_output(
         &mut self,
         client: &Client,
@@ -185,16 +199,18 @@ impl LogReader {
         self.query.tail = Some(0);
         self.open(client, members).await?;
         self.query.tail = None;
-        self.sources.values_mut().for_each(|source| source.service.clear());
+        for source in self.sources.values_mut() {
+            source.service = None;
+        }
         Ok(())
     }
 
     /// Whether the log of a container of this service was read from its beginning.
     pub(super) fn has_read(&self, service: &str) -> bool {
-        self.sources.values().any(|source| source.service == service)
+        self.sources.values().any(|source| source.service.as_deref() == Some(service))
     }
 
-    /// Begins to read those that are new, or have restarted.
+    /// Begins to read the logs of those containers that are new, or have restarted.
     pub(super) async fn open(&mut self, client: &Client, members: &[Member]) -> Result<(), CliError> {
         for Member { service, number, restarts, container } in members {
             let is_meant = self.index.is_none_or(|index| index == *number)
@@ -202,27 +218,31 @@ impl LogReader {
             if !is_meant || container.state == ContainerStateView::Created {
                 continue;
             }
+
             let mut query = LogsQuery { on: Some(container.node.clone()), ..self.query.clone() };
             match self.sources.get(&container.id) {
                 None => {}
+                // A restart ends the log's stream, so read on from that moment.
                 Some(Source { restarts: before, ended: Some(at), .. }) if before < restarts => {
                     query.tail = None;
                     query.last_s = Some(whole_seconds(at.elapsed()));
                 }
                 Some(_) => continue,
             }
+
             let watch = match client.logs(&container.id, &query).await {
                 // An update has removed it since it was listed.
-                Err(ClientError::Api { error, .. }) if error.code == ErrorCode::NotFound => continue,
+                Err(error) if is_not_found(&error) => continue,
                 watch => watch?,
             };
             self.events.push(events(container.id.clone(), watch));
-            let source = Source { service: service.clone(), restarts: *restarts, ended: None };
+            let source = Source { service: Some(service.name.clone()), restarts: *restarts, ended: None };
             self.sources.insert(container.id.clone(), source);
         }
         Ok(())
     }
 
+    /// Prints what arrives within this time.
     pub(super) async fn print_for(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -236,7 +256,7 @@ impl LogReader {
                 () = &mut pause => return Ok(()),
                 Some(event) = self.events.next() => event,
             };
-            self.take(cli, event)?;
+            self.handle(cli, event)?;
         }
     }
 
@@ -249,11 +269,11 @@ impl LogReader {
                 event = self.events.next() => event,
             };
             let Some(event) = event else { return self.printer.finish(cli) };
-            self.take(cli, event)?;
+            self.handle(cli, event)?;
         }
     }
 
-    fn take(&mut self, cli: &mut CliContext<'_>, event: Event) -> Result<(), CliError> {
+    fn handle(&mut self, cli: &mut CliContext<'_>, event: Event) -> Result<(), CliError> {
         match event {
             Event::Output(OutputView::Piece { node, container, stream, data }) => {
                 let stream = if self.merges_streams { OutputStream::Stdout } else { stream };

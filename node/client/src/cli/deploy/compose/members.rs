@@ -1,17 +1,19 @@
 //! The containers of a project's services, and how they have ended.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use longshore_api::client::{Client, ClientError};
 use longshore_api::types::*;
 use longshore_model::messages::{container_state, deploy_failure};
 
-/// A container of a service, as its engine shows it.
+/// A container of a project's service.
 pub(super) struct Member {
-    pub(super) service: String,
-    /// From 1.
+    pub(super) service: Arc<ServiceView>,
+    /// Its place among the containers of the service, from 1.
     pub(super) number: u32,
     pub(super) restarts: u32,
+    /// As its engine shows it.
     pub(super) container: ContainerView,
 }
 
@@ -22,39 +24,38 @@ impl Member {
     }
 }
 
+/// The containers that the engines have for these services of a project.
 pub(super) async fn members(
     client: &Client,
     view: &ProjectView,
     services: &[String],
 ) -> Result<Vec<Member>, ClientError> {
     let meant = Vec::from_iter(view.services.iter().filter(|service| services.contains(&service.name)));
-    let mut nodes = BTreeSet::new();
-    for service in &meant {
-        nodes.extend(service.containers.iter().map(|it| it.node.as_str()).filter(|node| !node.is_empty()));
-    }
+    let containers = meant.iter().flat_map(|service| &service.containers);
+    let mut nodes = BTreeSet::from_iter(containers.map(|container| container.node.as_str()));
+
+    nodes.remove("");
     if nodes.is_empty() {
         return Ok(Vec::new());
     }
-    let only_node = nodes.first().copied().filter(|_| nodes.len() == 1);
+    let only_node = if nodes.len() == 1 { nodes.pop_first() } else { None };
     let mut listed = client.list_containers(only_node).await?.containers;
 
     let mut members = Vec::new();
     for service in meant {
+        let shared = Arc::new(service.clone());
         for (number, expected) in (1..).zip(&service.containers) {
             // During an update, the new container has a suffix.
-            let is_it = |found: &mut ContainerView| {
+            let is_expected = |found: &mut ContainerView| {
                 found.node == expected.node && found.name.trim_end_matches(".next") == expected.name
             };
             let restarts = expected.restarts.unwrap_or(0);
-            let member = |container| Member { service: service.name.clone(), number, restarts, container };
-            members.extend(listed.extract_if(.., is_it).map(member));
+            for container in listed.extract_if(.., is_expected) {
+                members.push(Member { service: Arc::clone(&shared), number, restarts, container });
+            }
         }
     }
     Ok(members)
-}
-
-pub(super) fn is_rolling(view: &ProjectView) -> bool {
-    matches!(view.state, ProjectState::Deploying | ProjectState::RollingBack)
 }
 
 /// The code with which a container has exited by itself, unless it runs again.
@@ -66,22 +67,29 @@ pub(super) fn exit_code(container: &ServiceContainerView) -> Option<i64> {
     }
 }
 
-/// The same for a service in its last deploy. A rollback removes the container that has failed, and
-/// only the deploy's reason still has the code.
+/// The code with which a service has exited in its last deploy.
 pub(super) fn exit_of_service(view: &ProjectView, name: &str) -> Option<i64> {
-    let failure = view.failure.as_ref().filter(|failure| failure.service == name);
-    let of_failure = failure.and_then(|failure| deploy_failure::exit_code(&failure.why));
-    let service = view.services.iter().find(|service| service.name == name);
-    let containers = service.into_iter().flat_map(|service| &service.containers);
-    of_failure.or(containers.filter(|container| container.current).find_map(exit_code))
+    // A rollback removes the container that has failed, and only the deploy's reason still has the
+    // code.
+    if let Some(failure) = &view.failure
+        && failure.service == name
+        && let Some(code) = deploy_failure::exit_code(&failure.why)
+    {
+        return Some(code);
+    }
+
+    let service = view.services.iter().find(|service| service.name == name)?;
+    service.containers.iter().filter(|container| container.current).find_map(exit_code)
 }
 
 /// Whether Compose would call a failed deploy a success: it only starts containers, and does not
 /// look at what becomes of them.
 pub(super) fn has_started_all(view: &ProjectView, services: &[String]) -> bool {
     let has_started = |service: &ServiceView| {
-        let started =
-            service.containers.iter().filter(|it| it.current && !container_state::is_down(&it.state));
+        let started = service
+            .containers
+            .iter()
+            .filter(|container| container.current && !container_state::is_down(&container.state));
         service.ready >= service.wanted || started.count() >= service.wanted as usize
     };
     let mut meant = view.services.iter().filter(|service| services.contains(&service.name));

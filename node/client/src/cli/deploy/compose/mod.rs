@@ -118,7 +118,7 @@ enum Verb {
 }
 
 impl ComposeArgs {
-    /// Also applies the options that are about the terminal.
+    /// Gathers the options that apply to all verbs. Also applies those that are about the terminal.
     fn files(&mut self, terminal: &mut Terminal) -> Result<Files, CliError> {
         if self.dry_run && !matches!(self.verb, Verb::Up(_) | Verb::Scale(_)) {
             return Err(CliError::new(Exit::Usage, "only `up` and `scale` have a dry run; nothing was done")
@@ -157,6 +157,7 @@ pub(in crate::cli) fn compose(
         Verb::Version { short: false } => terminal.print(&format!("longshore {VERSION}\n")),
         verb => CliContext::with(global, terminal, async |cli| in_fleet(cli, &files, verb).await),
     });
+
     ended.map_err(|error| match error.exit {
         Exit::Command(_) | Exit::Interrupted => error,
         _ if is_short => error,
@@ -172,6 +173,7 @@ pub(super) async fn short_form(cli: &mut CliContext<'_>, words: &[&str]) -> Resu
     in_fleet(cli, &files, args.verb).await
 }
 
+/// Runs a verb that needs a node.
 async fn in_fleet(cli: &mut CliContext<'_>, files: &Files, verb: Verb) -> Result<(), CliError> {
     match verb {
         Verb::Up(options) => Box::pin(up::up(cli, files, *options)).await,

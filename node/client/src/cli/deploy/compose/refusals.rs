@@ -5,23 +5,45 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ErrorKind};
 
 use crate::cli::error::{CliError, Exit};
+use crate::cli::output::shell_quoted;
 
-/// Each with its reason, and the words that replace the verb and all after it.
-const VERBS: &[(&[&str], &str, &str)] = &[
-    (&["create"], "the fleet starts each container that it creates", "up -d"),
-    (&["pause"], "the fleet pauses containers only for backups", "stop"),
-    (&["unpause"], "the fleet pauses containers only for backups", "start"),
-    (&["watch"], "files reach the hosts with a deploy", "up -d --build"),
-    (&["attach"], "the fleet owns the main process", "logs --follow"),
-    (&["top"], "the fleet counts the processes of containers, and does not list them", "stats --no-stream"),
-    (&["events"], "the fleet keeps no events of containers; `longshore events` has its own", "ps --all"),
-    (
-        &["volumes"],
-        "volumes get other names in a restore; `longshore ls PROJECT` has them",
-        "config --volumes",
-    ),
-    (&["commit", "export"], "the fleet replaces containers, so images come from builds", "build"),
-    (&["publish", "bridge"], "it is a tool of Docker for compose files", "config"),
+/// A verb of Compose that is refused.
+struct RefusedVerb {
+    name: &'static str,
+    why: &'static str,
+    /// The words that replace the verb, and all after it, in the hint.
+    instead: &'static str,
+}
+
+const ONLY_BACKUPS_PAUSE: &str = "the fleet pauses containers only for backups";
+const IMAGES_FROM_BUILDS: &str = "the fleet replaces containers, so images come from builds";
+const TOOL_OF_DOCKER: &str = "it is a tool of Docker for compose files";
+
+const VERBS: &[RefusedVerb] = &[
+    RefusedVerb { name: "create", why: "the fleet starts each container that it creates", instead: "up -d" },
+    RefusedVerb { name: "pause", why: ONLY_BACKUPS_PAUSE, instead: "stop" },
+    RefusedVerb { name: "unpause", why: ONLY_BACKUPS_PAUSE, instead: "start" },
+    RefusedVerb { name: "watch", why: "files reach the hosts with a deploy", instead: "up -d --build" },
+    RefusedVerb { name: "attach", why: "the fleet owns the main process", instead: "logs --follow" },
+    RefusedVerb {
+        name: "top",
+        why: "the fleet counts the processes of containers, and does not list them",
+        instead: "stats --no-stream",
+    },
+    RefusedVerb {
+        name: "events",
+        why: "the fleet keeps no events of containers; `longshore events` has its own",
+        instead: "ps --all",
+    },
+    RefusedVerb {
+        name: "volumes",
+        why: "volumes get other names in a restore; `longshore ls PROJECT` has them",
+        instead: "config --volumes",
+    },
+    RefusedVerb { name: "commit", why: IMAGES_FROM_BUILDS, instead: "build" },
+    RefusedVerb { name: "export", why: IMAGES_FROM_BUILDS, instead: "build" },
+    RefusedVerb { name: "publish", why: TOOL_OF_DOCKER, instead: "config" },
+    RefusedVerb { name: "bridge", why: TOOL_OF_DOCKER, instead: "config" },
 ];
 
 /// An option that is refused. The same line works without it.
@@ -90,16 +112,18 @@ pub(in crate::cli) fn typed_line(words: &[OsString]) -> Option<String> {
         if word.starts_with("-e") || ["--env", "--build-arg"].contains(&option) {
             return None;
         }
+
         if !word.is_empty() && word.chars().all(is_plain) {
             line += &format!(" {word}");
         } else {
-            line += &format!(" '{}'", word.replace('\'', "'\\''"));
+            line += &format!(" {}", shell_quoted(word));
         }
     }
     Some(line)
 }
 
-/// Explains why clap has rejected `words`, which follow `longshore`. `None`: Compose would too.
+/// Explains why clap has rejected `words`, which follow `longshore`. `None`: Compose would reject
+/// them too, so clap's own error is right.
 pub(in crate::cli) fn refusal(words: &[OsString], error: &clap::Error) -> Option<CliError> {
     let refused = |what: &str, why: &str, instead: Option<Vec<OsString>>| {
         let hint = instead.and_then(|words| typed_line(&words)).unwrap_or_else(|| "leave it out".to_owned());
@@ -108,7 +132,7 @@ pub(in crate::cli) fn refusal(words: &[OsString], error: &clap::Error) -> Option
     match error.kind() {
         ErrorKind::InvalidSubcommand => {
             let verb = error.get(ContextKind::InvalidSubcommand)?.to_string();
-            let (_, why, instead) = VERBS.iter().find(|(verbs, ..)| verbs.contains(&verb.as_str()))?;
+            let RefusedVerb { why, instead, .. } = VERBS.iter().find(|known| known.name == verb)?;
             let before = words.iter().take_while(|word| **word != *verb).cloned();
             Some(refused(&verb, why, Some(before.chain(instead.split(' ').map(OsString::from)).collect())))
         }
@@ -121,31 +145,41 @@ pub(in crate::cli) fn refusal(words: &[OsString], error: &clap::Error) -> Option
     }
 }
 
-/// Removes the option that clap has rejected. The same word may be valid before the verb, like `-p`.
-fn without(words: &[OsString], name: &str, has_value: bool) -> Option<Vec<OsString>> {
-    let mut words = words.to_vec();
-    let verb = verb_position(&words)?;
-    let is_it = |word: &OsString| {
+/// Where the line has the option `name`: alone, with its value, or in a group such as `-dV`.
+fn option_position(words: &[OsString], name: &str) -> Option<usize> {
+    let has_option = |word: &OsString| {
         let word = word.to_string_lossy();
-        let is_in_group = name.len() == 2 && !word.starts_with("--") && word.contains(&name[1..]);
-        word.split('=').next() == Some(name) || word.starts_with('-') && is_in_group
+        let is_group = word.starts_with('-') && !word.starts_with("--");
+        let is_in_group = is_group && name.len() == 2 && word.contains(&name[1..]);
+        word.split('=').next() == Some(name) || is_in_group
     };
-    let at = words
-        .iter()
-        .skip(verb)
-        .position(is_it)
-        .map(|at| at + verb)
-        .or_else(|| words.iter().position(is_it))?;
 
+    // Look after the verb first: before it, the same word may be valid, like `-p`.
+    let verb = verb_position(words)?;
+    match words[verb..].iter().position(has_option) {
+        Some(offset) => Some(verb + offset),
+        None => words.iter().position(has_option),
+    }
+}
+
+/// The line without the option that clap has rejected. `None`: it cannot be cut out safely.
+fn without(words: &[OsString], name: &str, has_value: bool) -> Option<Vec<OsString>> {
+    let at = option_position(words, name)?;
     let word = words[at].to_string_lossy().into_owned();
+    let mut words = words.to_vec();
+
     if word == name {
+        // `--name VALUE` or `--flag`
         let count = if has_value && at + 1 < words.len() { 2 } else { 1 };
         words.drain(at..at + count);
     } else if word.starts_with(name) && (has_value || word.contains('=')) {
+        // `--name=VALUE` or `-p80`
         words.remove(at);
     } else if has_value {
+        // `-dp 80`
         return None;
     } else {
+        // `-dV`
         words[at] = word.replacen(&name[1..], "", 1).into();
     }
     Some(words)

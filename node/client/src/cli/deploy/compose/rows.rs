@@ -11,7 +11,8 @@ fn text_of(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), printable)
 }
 
-/// `rows` are JSON objects. `columns`: the fields of the usual table. JSON has a line for each row.
+/// Prints `rows`, which are JSON objects, in the `format` of Docker's `--format`. `columns`: the
+/// fields of the usual table.
 pub(super) fn render(
     format: &str,
     columns: &[&str],
@@ -19,27 +20,35 @@ pub(super) fn render(
     colour: bool,
 ) -> Result<String, CliError> {
     let format = format.replace("\\t", "\t").replace("\\n", "\n");
-    let cells: Vec<String> = match format.as_str() {
-        "table" | "pretty" => columns.iter().map(|field| format!("{{{{.{field}}}}}")).collect(),
-        "json" => return Ok(rows.iter().map(|row| format!("{row}\n")).collect()),
-        other => match other.strip_prefix("table ") {
-            Some(templates) => templates.split('\t').map(str::to_owned).collect(),
-            None => return rows.iter().map(|row| Ok(fill(other, row)? + "\n")).collect(),
-        },
-    };
+    match format.as_str() {
+        "json" => Ok(rows.iter().map(|row| format!("{row}\n")).collect()),
+        "table" | "pretty" => {
+            let templates = Vec::from_iter(columns.iter().map(|field| ["{{.", *field, "}}"].concat()));
+            table(&templates, rows, colour)
+        }
+        other if let Some(templates) = other.strip_prefix("table ") => {
+            table(&Vec::from_iter(templates.split('\t').map(str::to_owned)), rows, colour)
+        }
+        template => rows.iter().map(|row| Ok(fill(template, row)? + "\n")).collect(),
+    }
+}
 
-    let head =
-        Vec::from_iter(cells.iter().map(|cell| cell.replace(['{', '}', '.'], "").trim().to_uppercase()));
+/// A table with a column for each template. `{{.Name}}` gets the heading `NAME`.
+fn table(templates: &[String], rows: &[Value], colour: bool) -> Result<String, CliError> {
+    let heading = |template: &String| template.replace(['{', '}', '.'], "").trim().to_uppercase();
+    let head = Vec::from_iter(templates.iter().map(heading));
+
     let mut lines = Vec::new();
     for row in rows {
-        let line: Result<Vec<Text>, CliError> =
-            cells.iter().map(|cell| fill(cell, row).map(Text::from)).collect();
-        lines.push(line?);
+        let cells: Result<Vec<Text>, CliError> =
+            templates.iter().map(|template| fill(template, row).map(Text::from)).collect();
+        lines.push(cells?);
     }
     Ok(output::table(&Vec::from_iter(head.iter().map(String::as_str)), lines, colour))
 }
 
-/// Of Go's templates, this knows `{{.Field}}` and `{{json .}}`.
+/// Fills a template with the fields of a row. Of Go's templates, this knows `{{.Field}}` and
+/// `{{json .}}`.
 fn fill(mut template: &str, row: &Value) -> Result<String, CliError> {
     let unknown = |action: &str| {
         CliError::new(Exit::Usage, format!("--format cannot print {action:?}")).hint(TEMPLATE_HINT)

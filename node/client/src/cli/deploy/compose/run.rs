@@ -8,11 +8,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use longshore_api::types::*;
-use longshore_compose::{Input, Project};
+use longshore_compose::{Input, Project, Service};
 use serde_json::json;
 
 use super::super::prebuilt::STAND_IN_SUFFIX;
-use super::super::{UpArgs, follow, one_off, put_on_record};
+use super::super::up::put_on_record;
+use super::super::{UpArgs, follow, one_off};
 use super::exec::ProcessOptions;
 use super::files::{Files, PullPolicy, load};
 use super::up::{deploy_quietly, leave_alone, remove_containers};
@@ -22,7 +23,8 @@ use crate::cli::error::{CliError, Exit};
 use crate::cli::project_lookup::find;
 use crate::cli::streams;
 
-/// How often the end of a run is looked for, before its stand-in is left to another run.
+/// How often to look whether all runs of a stand-in have ended. After that, it is left to the run
+/// that still uses it.
 const LOOKS_MAX: usize = 25;
 
 #[derive(Debug, Args)]
@@ -72,30 +74,39 @@ impl RunOptions {
         &self.words[0]
     }
 
-    /// The service and its dependencies. A further document gives it the settings of the options.
+    /// Loads the service and its dependencies, with options such as `--volume` applied.
     fn load(&self, files: &Files) -> Result<Project, CliError> {
-        let input = files.input_for(&self.words[..1], self.no_deps);
+        let input = Input { skips_dependencies: self.no_deps, ..files.input_for(&self.words[..1]) };
         let plain = load(&input)?;
-        let Self { volume, label, cap_add, cap_drop, .. } = self;
-        if [volume, label, cap_add, cap_drop].iter().all(|values| values.is_empty()) {
-            return Ok(plain);
-        }
+        let Some(overrides) = self.override_document(&plain) else { return Ok(plain) };
 
-        let mut undeclared = serde_json::Map::new();
-        for (source, _) in volume.iter().filter_map(|mount| mount.split_once(':')) {
-            if !source.starts_with(['.', '/', '~']) && !plain.volumes.contains_key(source) {
-                undeclared.insert(source.to_owned(), json!({"name": source}));
-            }
-        }
-        let keys = json!({"volumes": volume, "labels": label, "cap_add": cap_add, "cap_drop": cap_drop});
-        let document = json!({"services": {self.service(): keys}, "volumes": undeclared});
-
+        // The loader merges the overrides as a last YAML document on standard input.
         let mut input = Input { files: plain.files.clone(), ..input };
         if input.stdin.is_empty() {
             input.files.push(PathBuf::from("-"));
         }
-        input.stdin.extend(format!("\n---\n{document}\n").replace('$', "$$").into_bytes());
+        // `$$` keeps the loader from reading a `$` of the options as a variable.
+        input.stdin.extend(format!("\n---\n{overrides}\n").replace('$', "$$").into_bytes());
         Ok(Project { files: plain.files, ..load(&input)? })
+    }
+
+    /// A compose document that gives the service the settings of the options, if there are any.
+    fn override_document(&self, project: &Project) -> Option<serde_json::Value> {
+        let Self { volume, label, cap_add, cap_drop, .. } = self;
+        if [volume, label, cap_add, cap_drop].iter().all(|values| values.is_empty()) {
+            return None;
+        }
+
+        // `--volume` may name a volume that the file does not declare.
+        let mut undeclared = serde_json::Map::new();
+        for (source, _) in volume.iter().filter_map(|mount| mount.split_once(':')) {
+            let is_path = source.starts_with(['.', '/', '~']);
+            if !is_path && !project.volumes.contains_key(source) {
+                undeclared.insert(source.to_owned(), json!({"name": source}));
+            }
+        }
+        let keys = json!({"volumes": volume, "labels": label, "cap_add": cap_add, "cap_drop": cap_drop});
+        Some(json!({"services": {self.service(): keys}, "volumes": undeclared}))
     }
 
     fn request(&self, cli: &CliContext<'_>, service: String) -> Result<OneOffRequest, CliError> {
@@ -117,9 +128,11 @@ impl RunOptions {
         })
     }
 
-    fn up_args(&self, dry_run: bool) -> Result<UpArgs, CliError> {
+    /// The arguments of the deploy that comes before the run.
+    fn up_args(&self) -> Result<UpArgs, CliError> {
+        // `Some(None)` is `--build` without a value.
         let build = self.build.then_some(None);
-        Ok(UpArgs { build, prune: self.remove_orphans, dry_run, ..args_of(&[])? })
+        Ok(UpArgs { build, prune: self.remove_orphans, ..args_of(&[])? })
     }
 }
 
@@ -135,8 +148,10 @@ pub(super) async fn run(
 
     let service = request.service.clone();
     let ended = Box::pin(one_off::start(cli, &project.name, request)).await;
+
     let was_interrupted = ended.as_ref().is_err_and(|error| error.exit == Exit::Interrupted);
-    if service != *options.service()
+    let is_stand_in = service != *options.service();
+    if is_stand_in
         && !options.process.detach
         && !was_interrupted
         && let Err(error) = Box::pin(remove_stand_in(cli, project, &service)).await
@@ -152,41 +167,50 @@ async fn prepare(
     mut project: Project,
     options: &RunOptions,
 ) -> Result<String, CliError> {
-    let mut name = options.service().clone();
-    let known = find(&cli.client, &project.name).await?;
-    let deployed = Vec::from_iter(known.into_iter().flat_map(|view| view.services));
-    let has_containers = deployed.iter().any(|service| service.name == name && service.wanted > 0);
-    if !has_containers {
-        project.services.get_mut(&name).into_iter().for_each(remove_containers);
+    let name = options.service();
+    let deployed = find(&cli.client, &project.name).await?.map(|view| view.services).unwrap_or_default();
+    let has_containers = deployed.iter().any(|service| service.name == *name && service.wanted > 0);
+    if !has_containers && let Some(service) = project.services.get_mut(name) {
+        remove_containers(service);
     }
 
-    let changes = Box::pin(put_on_record(cli, project.clone(), options.up_args(true)?)).await?.changes;
-    let change_of = |name: &String| changes.iter().find(|it| it.service == *name).map(|it| it.change);
-    if has_containers
-        && let Some(mut stand_in) = leave_alone(&mut project, &name)
-        && change_of(&name) == Some(ServiceChange::Updated)
+    let dry_run = UpArgs { dry_run: true, ..options.up_args()? };
+    let changes = Box::pin(put_on_record(cli, project.clone(), dry_run)).await?.changes;
+    let change_of =
+        |name: &String| changes.iter().find(|entry| entry.service == *name).map(|entry| entry.change);
+
+    // A run never replaces the containers of its own service.
+    let left_alone = if has_containers { leave_alone(&mut project, name) } else { None };
+    if let Some(service) = left_alone
+        && change_of(name) == Some(ServiceChange::Updated)
     {
-        remove_containers(&mut stand_in);
-        stand_in.container_name = None;
-        stand_in.routine.update = None;
-        stand_in.point = None;
-        name += STAND_IN_SUFFIX;
-        project.services.insert(name.clone(), stand_in);
-        return deploy_quietly(cli, project, options.up_args(false)?).await.map(|()| name);
+        let stand_in_name = format!("{name}{STAND_IN_SUFFIX}");
+        project.services.insert(stand_in_name.clone(), into_stand_in(service));
+        deploy_quietly(cli, project, options.up_args()?).await?;
+        return Ok(stand_in_name);
     }
 
     let is_down = |name: &String| {
         deployed.iter().any(|service| service.name == *name && service.ready < service.wanted)
     };
-    let is_due = |name: &String| change_of(name) != Some(ServiceChange::Unchanged) || is_down(name);
-    let has_orphans = changes.iter().any(|it| it.change == ServiceChange::Removed);
-    if has_orphans || options.build || project.services.keys().any(is_due) {
-        deploy_quietly(cli, project, options.up_args(false)?).await?;
+    let needs_deploy = |name: &String| change_of(name) != Some(ServiceChange::Unchanged) || is_down(name);
+    let has_orphans = changes.iter().any(|entry| entry.change == ServiceChange::Removed);
+    if has_orphans || options.build || project.services.keys().any(needs_deploy) {
+        deploy_quietly(cli, project, options.up_args()?).await?;
     }
-    Ok(name)
+    Ok(name.clone())
 }
 
-/// Leaves it if another run uses it.
+/// Strips a service of all that would collide with its deployed version.
+fn into_stand_in(mut service: Service) -> Service {
+    remove_containers(&mut service);
+    service.container_name = None;
+    service.routine.update = None;
+    service.point = None;
+    service
+}
+
+/// Removes the stand-in from the project, unless another run still uses it.
 async fn remove_stand_in(
     cli: &mut CliContext<'_>,
     mut project: Project,
@@ -197,6 +221,8 @@ async fn remove_stand_in(
         if activity.runs.iter().any(|run| run.service == stand_in && run.result.is_none()) {
             continue;
         }
+
+        // A deploy of no services that keeps all the others prunes only the stand-in.
         let view = cli.client.inspect_project(&project.name).await?;
         project.services.clear();
         project.notes.clear();

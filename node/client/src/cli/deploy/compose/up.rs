@@ -8,14 +8,14 @@ use longshore_api::types::*;
 use longshore_compose::{Copies, Input, Project, Service};
 
 use super::super::daily::Change;
-use super::super::{UpArgs, follow, put_on_record, roll_out};
+use super::super::up::{put_on_record, report_notes, roll_out};
+use super::super::{UpArgs, follow};
 use super::attached::{self, AttachOptions};
 use super::files::{Files, PullPolicy, load};
 use super::members::{exit_code, has_started_all};
-use crate::cli::args::{Format, args_of};
+use crate::cli::args::args_of;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
-use crate::cli::output::printable;
 use crate::cli::project_lookup::find;
 use crate::cli::project_source::SourceArgs;
 
@@ -94,14 +94,8 @@ pub(super) struct ScaleOptions {
 }
 
 pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptions) -> Result<(), CliError> {
-    let replicas = options.scale.iter().cloned().collect();
-    let mut project = load(&Input { replicas, ..files.input_for(&options.services, options.no_deps) })?;
-    files.set_pull_policy(&mut project, options.pull);
-    if options.no_build {
-        use_images_as_they_are(&mut project);
-    }
-    let is_detached = options.detach || options.wait || files.is_dry_run;
-    let is_attached = !is_detached && (!files.is_short || options.attach.is_asked_for());
+    let mut project = load_project(files, &options)?;
+    // This checks the names in `--attach`, so it comes before any change.
     let attachment = options.attach.plan(&project, &options.services)?;
 
     let known = find(&cli.client, &project.name).await?;
@@ -112,6 +106,7 @@ pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptio
     let args = UpArgs {
         force_recreate: !recreated.is_empty(),
         services: recreated,
+        // `Some(None)` is `--build` without a value.
         build: options.build.then_some(None),
         prune: options.remove_orphans,
         dry_run: files.is_dry_run,
@@ -121,10 +116,37 @@ pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptio
         no_point: options.no_point,
         ..args_of(&[])?
     };
-    if is_attached {
+
+    // Compose attaches by default, and `longshore up` only if an option needs that.
+    let is_detached = options.detach || options.wait || files.is_dry_run;
+    if !is_detached && (!files.is_short || options.attach.is_asked_for()) {
         return Box::pin(attached::up(cli, project, known, args, attachment)).await;
     }
+    let last_revision = known.map_or(0, |view| view.revision);
+    up_detached(cli, files, &options, project, args, last_revision).await
+}
 
+fn load_project(files: &Files, options: &UpOptions) -> Result<Project, CliError> {
+    let replicas = options.scale.iter().cloned().collect();
+    let input = Input { replicas, skips_dependencies: options.no_deps, ..files.input_for(&options.services) };
+    let mut project = load(&input)?;
+
+    files.set_pull_policy(&mut project, options.pull);
+    if options.no_build {
+        use_images_as_they_are(&mut project);
+    }
+    Ok(project)
+}
+
+/// Deploys, and waits for the result. `last_revision`: the number of the deploy before this one.
+async fn up_detached(
+    cli: &mut CliContext<'_>,
+    files: &Files,
+    options: &UpOptions,
+    project: Project,
+    args: UpArgs,
+    last_revision: u64,
+) -> Result<(), CliError> {
     let name = project.name.clone();
     let services = Vec::from_iter(project.services.keys().cloned());
     let deploy = Box::pin(roll_out(cli, project, args));
@@ -135,13 +157,14 @@ pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptio
         })?,
         None => deploy.await,
     };
+
     let Err(error) = ended else { return Ok(()) };
     if options.wait || files.is_short || error.exit == Exit::Interrupted {
         return Err(error);
     }
-    let before = known.map_or(0, |view| view.revision);
+    // Without `--wait`, Compose succeeds once it has started all containers, even if they fail.
     match find(&cli.client, &name).await {
-        Ok(Some(view)) if view.revision > before && has_started_all(&view, &services) => {
+        Ok(Some(view)) if view.revision > last_revision && has_started_all(&view, &services) => {
             cli.terminal.report(&format!("warning: {}; with --wait, that is an error\n", error.message));
             Ok(())
         }
@@ -160,7 +183,8 @@ pub(super) async fn scale(
     Box::pin(up(cli, files, options)).await
 }
 
-/// `--no-build`.
+/// `--no-build`: drops all builds. A service without an `image` runs what an earlier build has left
+/// on the host.
 fn use_images_as_they_are(project: &mut Project) {
     let images = Vec::from_iter(project.services.keys().map(|name| project.usual_image(name)));
     for (service, image) in project.services.values_mut().zip(images) {
@@ -183,21 +207,28 @@ async fn keep_containers(
     let mut stopped = Vec::new();
     for service in known.iter().flat_map(|view| &view.services) {
         let is_scaled = options.scale.iter().any(|(name, _)| *name == service.name);
-        if service.wanted > 0 && !is_scaled && leave_alone(project, &service.name).is_some() {
-            stopped.extend(service.stopped.then(|| service.name.clone()));
+        if service.wanted == 0 || is_scaled {
+            continue;
+        }
+        let was_in_deploy = leave_alone(project, &service.name).is_some();
+        if was_in_deploy && service.stopped {
+            stopped.push(service.name.clone());
         }
     }
     if stopped.is_empty() || files.is_dry_run {
         return Ok(());
     }
-    Change::Start.run(cli, (project.name.clone(), stopped), Format::Table, false).await
+    Change::Start.run(cli, &project.name, stopped).await
 }
 
 /// Takes a service out of a deploy, and returns it.
 pub(super) fn leave_alone(project: &mut Project, name: &str) -> Option<Service> {
     let service = project.services.remove(name)?;
     project.others.insert(name.to_owned());
-    project.builders.extend(service.build.is_some().then(|| (name.to_owned(), service.clone())));
+    // Other services may still need its image.
+    if service.build.is_some() {
+        project.builders.insert(name.to_owned(), service.clone());
+    }
     Some(service)
 }
 
@@ -224,7 +255,8 @@ fn recreated(
     project.services.keys().filter(is_recreated).cloned().collect()
 }
 
-/// Leaves a service what a one-off container needs, and lets it have no other.
+/// Changes a service so that it has no containers, but can still be the model for one-off
+/// containers.
 pub(super) fn remove_containers(service: &mut Service) {
     service.copies = Copies::Replicas(0);
     service.ports.clear();
@@ -246,10 +278,4 @@ pub(super) async fn deploy_quietly(
         return Ok(());
     }
     follow::verdict(&ended, &mut |text| cli.terminal.report(text))
-}
-
-pub(super) fn report_notes(cli: &mut CliContext<'_>, begun: &DeployView) {
-    for note in &begun.notes {
-        cli.terminal.report(&format!("note: {}\n", printable(note)));
-    }
 }

@@ -25,9 +25,10 @@ use crate::cli::error::{CliError, Exit};
 
 /// Most files that a refusal names.
 const NAMED_MAX: usize = 5;
-/// A copy that is being written. The next attempt deletes it.
+/// Suffix of a copy that is being written. The next attempt deletes such a copy.
 const INCOMPLETE: &str = "longshore-incomplete";
-/// A complete copy whose entries are being moved into a folder. It marks an interrupted attempt.
+/// Suffix of a complete copy whose entries are being moved into a folder. If it exists, an attempt
+/// was interrupted.
 const ARRIVING: &str = "longshore-arriving";
 
 /// A folder or a single file of a hand-back.
@@ -37,23 +38,38 @@ pub(super) struct Folder {
     pub(super) written: String,
     /// Where Compose expects it, without links.
     pub(super) path: PathBuf,
-    /// `None`: it is still on another host.
+    /// Where the node has the project's data. `None`: that is still on another host.
     source: Option<PathBuf>,
     is_file: bool,
     pub(super) bytes: u64,
+    /// The hash of the project's data.
     digest: String,
+    /// Files at `path` that were written after this time are not in the project's data.
     left_at_ms: u64,
-    /// A shell may be in it, so it cannot be renamed.
+    /// The user's shell may be in such a folder, so it cannot be renamed.
     has_compose_file: bool,
-    /// It lacks the project's data.
+    /// `path` lacks the project's data, and has to be replaced.
     pub(super) is_due: bool,
 }
 
+/// A path of this host that another project uses in place.
+pub(super) struct UsedPath {
+    pub(super) project: String,
+    pub(super) path: PathBuf,
+}
+
+/// The disk that a path is on, or would be on.
+struct Disk {
+    free_bytes: u64,
+    device: u64,
+}
+
+/// A dangling link exists too.
 fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-/// Also for a path whose last parts are missing.
+/// Resolves the links in a path, also if its last parts do not exist.
 pub(super) fn without_links(path: &Path) -> PathBuf {
     let resolved = |top: &Path| {
         let mut real = top.canonicalize().ok()?;
@@ -71,16 +87,18 @@ fn is_mount_point(path: &Path) -> bool {
         || path.is_dir() && device(path) != path.parent().and_then(device)
 }
 
+/// Opens a folder as a volume, or a file as a volume with only that file.
 fn open(path: &Path) -> io::Result<Arc<dyn VolumeFiles>> {
-    match path.parent().zip(path.file_name()).filter(|_| !path.is_dir()) {
-        None => Ok(Arc::new(RealVolume::open(path)?)),
-        Some((folder, name)) => {
-            let folder = Arc::new(RealVolume::open(folder)?);
-            Ok(Arc::new(SingleFile { folder, name: name.as_bytes().to_vec() }))
-        }
+    if !path.is_dir()
+        && let Some((folder, name)) = path.parent().zip(path.file_name())
+    {
+        let folder = Arc::new(RealVolume::open(folder)?);
+        return Ok(Arc::new(SingleFile { folder, name: name.as_bytes().to_vec() }));
     }
+    Ok(Arc::new(RealVolume::open(path)?))
 }
 
+/// The names in a folder, without those that belong to the disk, such as `lost+found`.
 fn entries(folder: &Path) -> io::Result<Vec<OsString>> {
     let mut names: Vec<OsString> =
         fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
@@ -88,6 +106,7 @@ fn entries(folder: &Path) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
+/// Renames, but never over something that exists.
 fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     // Not all file systems know RENAME_NOREPLACE.
     if exists(to) {
@@ -96,14 +115,14 @@ fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
-/// The free bytes of the disk that a path is on, or would be on, with its device.
-fn room_at(path: &Path) -> io::Result<(u64, u64)> {
+fn disk_of(path: &Path) -> io::Result<Disk> {
     let folder = path.ancestors().find(|above| above.is_dir()).unwrap_or(path);
-    Ok((RealVolume::open(folder)?.free_bytes()?, folder.metadata()?.dev()))
+    Ok(Disk { free_bytes: RealVolume::open(folder)?.free_bytes()?, device: folder.metadata()?.dev() })
 }
 
 impl Folder {
-    /// `None`: the item is a volume. `project`: the folder of the compose file.
+    /// Finds where an item of the hand-back belongs on this host. `None`: the item is a volume.
+    /// `project`: the folder of the compose file.
     pub(super) fn of(
         item: &HandBackItem,
         project: &Path,
@@ -119,6 +138,7 @@ impl Folder {
             (Err(_), _) => project.join(&written),
         };
         let path = without_links(&path);
+
         Ok(Some(Self {
             has_compose_file: without_links(project).starts_with(&path),
             source: folder.source.as_ref().map(|source| without_links(Path::new(source))),
@@ -136,7 +156,8 @@ impl Folder {
         CliError::new(Exit::Failed, format!("cannot put {} at {}: {why}", self.written, self.path.display()))
     }
 
-    /// A path on the same disk: beside the folder, or in it if it is a mount point.
+    /// A path for files on their way in or out. It is on the folder's disk, so that a rename works:
+    /// beside the folder, or in it if it is a mount point.
     fn beside(&self, suffix: &str) -> PathBuf {
         if is_mount_point(&self.path) {
             return self.path.join(format!("{ASIDE_PREFIX}{suffix}"));
@@ -152,21 +173,26 @@ impl Folder {
         if !exists(&self.path) || exists(&self.beside(ARRIVING)) {
             return Ok(true);
         }
-        Ok(blake3::Hash::from(Summary::of(&*open(&self.path)?)?.digest).to_string() != self.digest)
+        let present = Summary::of(&*open(&self.path)?)?;
+        Ok(blake3::Hash::from(present.digest).to_string() != self.digest)
     }
 
-    /// `used`: the paths that others need, each with who that is. Returns a sentence about
-    /// the files that the project lacks.
-    fn check(&self, used: &[(String, PathBuf)], force: bool) -> Result<Option<String>, CliError> {
-        let failed = |error: io::Error| self.failed(error);
+    /// Fails if the folder cannot be replaced. Returns an objection that `--force` would pass over:
+    /// a sentence about the user's files that the project lacks.
+    fn check(&self, used: &[UsedPath], force: bool) -> Result<Option<String>, CliError> {
+        const USE_ANOTHER_COPY: &str = "run the command in another copy of the project's folder";
+
         if !rustix::process::geteuid().is_root() {
             return Err(self.failed("only root can give files their owners").hint("run the command as root"));
         }
-        let overlaps = |path: &Path| path.starts_with(&self.path) || self.path.starts_with(path);
-        if let Some((user, path)) = used.iter().find(|(_, path)| overlaps(path)) {
-            let error = self.failed(format!("{user} uses {}", path.display()));
-            return Err(error.hint("run the command in another copy of the project's folder"));
+        let overlaps =
+            |other: &&UsedPath| other.path.starts_with(&self.path) || self.path.starts_with(&other.path);
+        if let Some(UsedPath { project, path }) = used.iter().find(overlaps) {
+            return Err(self
+                .failed(format!("the project {project} uses {}", path.display()))
+                .hint(USE_ANOTHER_COPY));
         }
+
         if !exists(&self.path) {
             return Ok(None);
         }
@@ -174,62 +200,69 @@ impl Folder {
             return Err(self.failed("the file is a mount point").hint("unmount it, and repeat the command"));
         }
         if self.source.as_ref().is_some_and(|source| source.starts_with(&self.path)) {
-            let error = self.failed("it contains the project's data");
-            return Err(error.hint("run the command in another copy of the project's folder"));
+            return Err(self.failed("it contains the project's data").hint(USE_ANOTHER_COPY));
         }
+        let present = open(&self.path).map_err(|error| self.failed(error))?;
+        self.check_no_disk_inside(&*present)?;
 
-        let present = open(&self.path).map_err(failed)?;
-        let listed = present.list_nested().map_err(failed)?;
-        if let Some(mounted) =
-            listed.iter().find(|file| file.nested.is_some() && file.stat.kind == Kind::Folder)
-        {
-            let error = self.failed(format!(
-                "another disk is mounted at {:?} in it",
-                String::from_utf8_lossy(&mounted.path)
-            ));
-            return Err(error.hint("unmount that, and repeat the command"));
-        }
         // An interrupted attempt has passed this check, and has brought some of the project's files.
         if force || exists(&self.beside(ARRIVING)) {
             return Ok(None);
         }
-        let newer = written_after(&*present, self.left_at_ms).map_err(failed)?;
+        self.describe_newer_files(&*present)
+    }
+
+    fn check_no_disk_inside(&self, present: &dyn VolumeFiles) -> Result<(), CliError> {
+        let listed = present.list_nested().map_err(|error| self.failed(error))?;
+        let mounted = listed.iter().find(|file| file.nested.is_some() && file.stat.kind == Kind::Folder);
+        let Some(mounted) = mounted else { return Ok(()) };
+
+        let why = format!("another disk is mounted at {:?} in it", String::from_utf8_lossy(&mounted.path));
+        Err(self.failed(why).hint("unmount that, and repeat the command"))
+    }
+
+    /// Names the user's files that were written after the project's data had left this folder.
+    fn describe_newer_files(&self, present: &dyn VolumeFiles) -> Result<Option<String>, CliError> {
+        let newer = written_after(present, self.left_at_ms).map_err(|error| self.failed(error))?;
         if newer.is_empty() {
             return Ok(None);
         }
+        let path = self.path.display();
+        if !self.path.is_dir() {
+            return Ok(Some(format!("{path} is newer than the project's file")));
+        }
+
         let mut names =
             Vec::from_iter(newer.iter().take(NAMED_MAX).map(|name| format!("{name:?}"))).join(", ");
         if newer.len() > NAMED_MAX {
             names += &format!(" and {} more", newer.len() - NAMED_MAX);
         }
-        let path = self.path.display();
-        Ok(Some(if self.path.is_dir() {
-            format!("{path} has newer files, which the project lacks: {names}")
-        } else {
-            format!("{path} is newer than the project's file")
-        }))
+        Ok(Some(format!("{path} has newer files, which the project lacks: {names}")))
     }
 
     fn check_room(&self, needed: u64) -> Result<(), CliError> {
-        let (free, _) = room_at(&self.path).map_err(|error| self.failed(error))?;
-        // The next attempt deletes what an interrupted one has left.
-        let left =
-            open(&self.beside(INCOMPLETE)).and_then(|files| Summary::of(&*files)).map_or(0, |it| it.bytes);
-        if needed + SPARE_BYTES <= free + left {
+        let free = disk_of(&self.path).map_err(|error| self.failed(error))?.free_bytes;
+        // What an interrupted attempt has left counts as free, since this one deletes it.
+        let leftover = open(&self.beside(INCOMPLETE)).and_then(|files| Summary::of(&*files));
+        let leftover_bytes = leftover.map_or(0, |summary| summary.bytes);
+        if needed + SPARE_BYTES <= free + leftover_bytes {
             return Ok(());
         }
+
         let why =
             format!("the copies need {}, and only {} are free", bytes(needed + SPARE_BYTES), bytes(free));
         Err(self.failed(why).hint("make room there, and repeat the command"))
     }
 
-    /// Returns where the former files are.
+    /// Copies the project's data beside the user's folder, and then exchanges the two. Returns
+    /// where the user's former files are, if there were any.
     pub(super) fn replace(
         &self,
         on_copied: &dyn Fn(u64) -> io::Result<()>,
     ) -> Result<Option<String>, CliError> {
         let source = self.source.as_ref().ok_or_else(|| self.failed("the node has not fetched it"))?;
         self.check_room(self.bytes)?;
+
         let former = self.beside(&suffix_of_former_data());
         let incomplete = self.beside(INCOMPLETE);
         let replaced =
@@ -239,11 +272,14 @@ impl Folder {
             let _ = fs::remove_dir_all(&incomplete);
             return Err(self.failed(error));
         }
-        // It goes only if it is empty.
+
+        // This succeeds only if the user's folder was empty.
         let _ = fs::remove_dir(&former);
         Ok(exists(&former).then(|| former.display().to_string()))
     }
 
+    /// Copies `source` to the new folder `incomplete`. `on_copied` is told the bytes, and can end
+    /// the copy.
     fn copy(
         &self,
         source: &Path,
@@ -254,7 +290,9 @@ impl Folder {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        incomplete.parent().into_iter().try_for_each(fs::create_dir_all)?;
+        if let Some(parent) = incomplete.parent() {
+            fs::create_dir_all(parent)?;
+        }
         fs::DirBuilder::new().mode(0o700).create(incomplete)?;
         copy_volume(&*open(source)?, &RealVolume::open(incomplete)?, on_copied).map_err(io::Error::other)
     }
@@ -280,10 +318,11 @@ impl Folder {
         move_to(copy, &self.path)
     }
 
-    /// For a folder that cannot be renamed. A name that both have is missing only for a moment, so
-    /// the next attempt finds the compose file.
+    /// Exchanges the entries of a folder that cannot be renamed itself. A name that both have is
+    /// missing only for a moment, so the next attempt finds the compose file.
     fn exchange_entries(&self, copy: &Path, former: &Path) -> io::Result<()> {
         let arriving = self.beside(ARRIVING);
+        // The folder stays, so it gets the owner, mode and attributes of the copy at the end.
         let top = RealVolume::open(copy)?;
         let (_, stat) = top.list()?.swap_remove(0);
         let details = top.details(b"", Kind::Folder)?;
@@ -295,6 +334,8 @@ impl Folder {
 
         fs::DirBuilder::new().mode(0o700).create(former)?;
         let new = entries(&arriving)?;
+
+        // First set aside what only the user's folder has. Then exchange the rest, name by name.
         for name in entries(&self.path)?.iter().filter(|name| !exists(&arriving.join(name))) {
             move_to(&self.path.join(name), &former.join(name))?;
         }
@@ -305,18 +346,19 @@ impl Folder {
             }
             move_to(&arriving.join(name), &path)?;
         }
+
         fs::remove_dir(&arriving)?;
         RealVolume::open(&self.path)?.set_metadata(b"", &stat, &details)
     }
 }
 
-/// Finds which folders are due, and fails if one of those cannot be replaced. `used`: the paths
-/// that other projects need, each with who that is. `objections`: those of the node, so that one
-/// refusal names all that `--force` would pass over.
+/// Marks the folders that lack the project's data as due, and fails if one of those cannot be
+/// replaced. `objections`: those of the node, so that one refusal names all that `--force` would
+/// pass over.
 pub(super) fn check(
     mut all: Vec<Folder>,
     destinations: &Destinations,
-    used: &[(String, PathBuf)],
+    used: &[UsedPath],
     force: bool,
     mut objections: Vec<String>,
 ) -> Result<Vec<Folder>, CliError> {
@@ -330,10 +372,11 @@ pub(super) fn check(
             if is_denied { error.hint("run the command as root") } else { error }
         })?;
     }
-    let device = |folder: &Folder| room_at(&folder.path).ok().map(|(_, device)| device);
+
+    let device = |folder: &Folder| disk_of(&folder.path).ok().map(|disk| disk.device);
     for folder in all.iter().filter(|folder| folder.is_due) {
-        let mut inner = all.iter().filter(|other| other.written != folder.written);
-        if let Some(inner) = inner.find(|other| other.path.starts_with(&folder.path)) {
+        let mut others = all.iter().filter(|other| other.written != folder.written);
+        if let Some(inner) = others.find(|other| other.path.starts_with(&folder.path)) {
             let error = folder.failed(format!("it contains {}, which has data of its own", inner.written));
             return Err(error.hint("copy both with `longshore point export`"));
         }
@@ -341,6 +384,7 @@ pub(super) fn check(
         let on_same_disk = all.iter().filter(|other| other.is_due && device(other) == device(folder));
         folder.check_room(on_same_disk.map(|other| other.bytes).sum())?;
     }
+
     if objections.is_empty() {
         return Ok(all);
     }

@@ -20,7 +20,7 @@ use longshore_api::types::*;
 use longshore_core::{Instant, Runtime};
 
 use self::destinations::Destinations;
-use self::folders::Folder;
+use self::folders::{Folder, UsedPath};
 use super::detached::FOLDER_TIMEOUT;
 use super::remove;
 use crate::cli::args::FormatArgs;
@@ -60,17 +60,33 @@ pub(in crate::cli) struct HandBackArgs {
 
 /// One run of the command.
 struct HandBack<'a> {
+    /// The project's name.
     name: &'a str,
-    /// That of the compose file.
+    /// The folder of the compose file.
     folder: &'a Path,
     destinations: Destinations,
     client: Client,
     request: HandBackRequest,
-    /// The last line of progress, and when it was printed.
-    shown: Option<(String, Instant)>,
+    last_progress: Option<ProgressLine>,
+}
+
+/// A line of progress that was printed.
+struct ProgressLine {
+    /// Such as `copying folder ./data`.
+    doing: String,
+    at: Instant,
+}
+
+/// A folder or file that was replaced by the project's data.
+struct ReplacedFolder {
+    /// As the compose file has it.
+    written: String,
+    /// Where the user's former files are, if there were any.
+    set_aside: Option<String>,
 }
 
 impl HandBack<'_> {
+    /// Has the node take a step of the hand-back, and returns the state after it.
     async fn step(&mut self, step: HandBackStep) -> Result<HandBackView, CliError> {
         self.request.step = step;
         Ok(self.client.hand_back(self.name, &self.request).await?)
@@ -84,8 +100,8 @@ impl HandBack<'_> {
         done: u64,
         total: u64,
     ) -> Result<(), CliError> {
-        let is_due =
-            self.shown.as_ref().is_none_or(|(last, at)| last != doing || at.elapsed() >= LINE_INTERVAL);
+        let last = self.last_progress.as_ref();
+        let is_due = last.is_none_or(|last| last.doing != doing || last.at.elapsed() >= LINE_INTERVAL);
         if is_due && !doing.is_empty() {
             let share = if total > 0 {
                 format!(": {} of {}", bytes(done.min(total)), bytes(total))
@@ -93,7 +109,7 @@ impl HandBack<'_> {
                 String::new()
             };
             cli.terminal.report(&format!("{}{share}\n", printable(doing)));
-            self.shown = Some((doing.to_owned(), Instant::now()));
+            self.last_progress = Some(ProgressLine { doing: doing.to_owned(), at: Instant::now() });
         }
         tokio::select! {
             biased;
@@ -102,25 +118,22 @@ impl HandBack<'_> {
         }
     }
 
-    /// The folders that have to be copied. Fails if one cannot be.
+    /// The folders of the hand-back, each marked if it has to be copied. Fails if one cannot be.
     async fn check_folders(
         &self,
         cli: &CliContext<'_>,
         view: &HandBackView,
     ) -> Result<Vec<Folder>, CliError> {
         let home = cli.terminal.variables.get("HOME").map(Path::new);
-        let all = view.items.iter().filter_map(|item| Folder::of(item, self.folder, home).transpose());
-        let all: Vec<Folder> = all.collect::<Result<_, _>>()?;
+        let mut all = Vec::new();
+        for item in &view.items {
+            all.extend(Folder::of(item, self.folder, home)?);
+        }
         if all.is_empty() && view.objections.is_empty() {
             return Ok(all);
         }
-        let mut used = Vec::new();
-        for other in cli.client.list_projects().await?.into_iter().filter(|it| it.name != self.name) {
-            let here = other.stores.iter().filter(|store| store.in_place && store.node == view.node);
-            used.extend(
-                here.map(|store| (format!("the project {}", other.name), store.location.clone().into())),
-            );
-        }
+
+        let used = self.paths_of_other_projects(cli, &view.node).await?;
         let force = self.request.force;
         let destinations = self.destinations.clone();
         let objections = view.objections.clone();
@@ -129,7 +142,21 @@ impl HandBack<'_> {
         checked.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?
     }
 
-    /// Returns where the former files are.
+    async fn paths_of_other_projects(
+        &self,
+        cli: &CliContext<'_>,
+        node: &str,
+    ) -> Result<Vec<UsedPath>, CliError> {
+        let mut used = Vec::new();
+        for other in cli.client.list_projects().await?.iter().filter(|project| project.name != self.name) {
+            for store in other.stores.iter().filter(|store| store.in_place && store.node == node) {
+                used.push(UsedPath { project: other.name.clone(), path: PathBuf::from(&store.location) });
+            }
+        }
+        Ok(used)
+    }
+
+    /// Replaces one folder, and shows the progress. Returns where the user's former files are.
     async fn copy_folder(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -144,6 +171,7 @@ impl HandBack<'_> {
             counter.upgrade().ok_or(io::ErrorKind::Interrupted)?.fetch_add(bytes, Ordering::Relaxed);
             Ok(())
         };
+
         let copy = Runtime::blocking(move || folder.replace(&on_copied));
         let mut copy = std::pin::pin!(copy);
         loop {
@@ -155,54 +183,77 @@ impl HandBack<'_> {
         }
     }
 
-    /// For a project that is down.
-    async fn carry_out(
-        &mut self,
-        cli: &mut CliContext<'_>,
-        before: &HandBackView,
-    ) -> Result<HandBackView, CliError> {
-        // Containers may have written their first data when they ended.
-        let checked = self.step(HandBackStep::Check).await?;
-        self.check_folders(cli, &checked).await?;
-        if checked.items.iter().any(|item| item.node != before.node) {
-            cli.terminal.report("the data is on another host, so a recovery point brings it here\n");
-            let point = JobSubmission {
-                kind: JobKind::Point,
-                label: Some("hand-back".to_owned()),
-                ..JobSubmission::default()
-            };
-            let job = self.client.begin_job(self.name, &point).await?.job.unwrap_or_default();
-            until_done(cli, self.name, &job, self.name).await?;
-        }
+    /// Takes a recovery point, from which this host can fetch the data of another one.
+    async fn take_point(&self, cli: &mut CliContext<'_>) -> Result<(), CliError> {
+        cli.terminal.report("the data is on another host, so a recovery point brings it here\n");
+        let point = JobSubmission {
+            kind: JobKind::Point,
+            label: Some("hand-back".to_owned()),
+            ..JobSubmission::default()
+        };
+        let job = self.client.begin_job(self.name, &point).await?.job.unwrap_or_default();
+        until_done(cli, self.name, &job, self.name).await.map(drop)
+    }
 
+    /// Has the node copy the volumes, and shows its progress.
+    async fn copy_volumes(&mut self, cli: &mut CliContext<'_>) -> Result<HandBackView, CliError> {
         let mut view = self.step(HandBackStep::Copy).await?;
         while let Some(doing) = &view.doing {
             self.report(cli, doing, view.done_bytes, view.total_bytes).await?;
             view = self.step(HandBackStep::Progress).await?;
         }
-        let mut copied = Vec::new();
-        let folders = self.check_folders(cli, &view).await?;
-        for folder in folders.clone() {
-            let written = folder.written.clone();
-            self.request.folders.insert(written.clone(), folder.path.display().to_string());
+        Ok(view)
+    }
+
+    /// Replaces the folders that are due, and enters the paths of all in the request.
+    async fn copy_folders(
+        &mut self,
+        cli: &mut CliContext<'_>,
+        folders: &[Folder],
+    ) -> Result<Vec<ReplacedFolder>, CliError> {
+        let mut replaced = Vec::new();
+        for folder in folders {
+            self.request.folders.insert(folder.written.clone(), folder.path.display().to_string());
             if folder.is_due {
-                copied.push((written, self.copy_folder(cli, folder).await?));
+                let set_aside = self.copy_folder(cli, folder.clone()).await?;
+                replaced.push(ReplacedFolder { written: folder.written.clone(), set_aside });
             }
         }
+        Ok(replaced)
+    }
+
+    /// Hands back the data of a project whose containers are gone. `before`: the first check.
+    async fn carry_out(
+        &mut self,
+        cli: &mut CliContext<'_>,
+        before: &HandBackView,
+    ) -> Result<HandBackView, CliError> {
+        // Check again: containers may have written their first data when they ended.
+        let checked = self.step(HandBackStep::Check).await?;
+        self.check_folders(cli, &checked).await?;
+        if checked.items.iter().any(|item| item.node != before.node) {
+            self.take_point(cli).await?;
+        }
+
+        let view = self.copy_volumes(cli).await?;
+        let folders = self.check_folders(cli, &view).await?;
+        let replaced = self.copy_folders(cli, &folders).await?;
         placeholders::create(&cli.terminal.variables, self.name, &view.items)?;
 
+        // Until this step the fleet's own data counts, so the command can be repeated.
         let mut view = self.step(HandBackStep::Finish).await?;
-        for (written, set_aside) in copied {
-            let item = view.items.iter_mut().find(|item| item.destination == written);
-            item.into_iter().for_each(|item| item.set_aside.clone_from(&set_aside));
+        for folder in replaced {
+            if let Some(item) = view.items.iter_mut().find(|item| item.destination == folder.written) {
+                item.set_aside = folder.set_aside;
+            }
         }
-        show_paths(&folders, &mut view);
+        use_host_paths(&folders, &mut view);
         Ok(view)
     }
 }
 
 /// Replaces the paths of the compose file by those of this host.
-fn show_paths(folders: &[Folder], view: &mut HandBackView) {
+fn use_host_paths(folders: &[Folder], view: &mut HandBackView) {
     for item in &mut view.items {
         if let Some(folder) = folders.iter().find(|folder| folder.written == item.destination) {
             item.destination = folder.path.display().to_string();
@@ -210,61 +261,89 @@ fn show_paths(folders: &[Folder], view: &mut HandBackView) {
     }
 }
 
-fn listed(view: &HandBackView, is_done: bool) -> String {
-    let line = |item: &HandBackItem| {
-        let from = if item.node == view.node { String::new() } else { format!(", from {}", item.node) };
-        let former = item.set_aside.as_ref().map(|place| format!("; its former files are in {place}"));
-        let verb = if is_done { "handed back" } else { "to be handed back" };
-        let at = if item.folder.is_some() { format!(" at {}", item.destination) } else { String::new() };
-        format!("{verb}: {}{at}{from}{}", item.data, former.unwrap_or_default())
-    };
-    let left = view.left_behind.iter().map(|sentence| format!("warning: {sentence}"));
-    view.items.iter().map(line).chain(left).map(|line| printable(&line) + "\n").collect()
+/// A line for each volume and folder, which begins with `verb`, and a warning for what stays
+/// behind.
+fn listed(view: &HandBackView, verb: &str) -> String {
+    let mut lines = Vec::new();
+    for item in &view.items {
+        let mut line = format!("{verb}: {}", item.data);
+        if item.folder.is_some() {
+            line += &format!(" at {}", item.destination);
+        }
+        if item.node != view.node {
+            line += &format!(", from {}", item.node);
+        }
+        if let Some(place) = &item.set_aside {
+            line += &format!("; its former files are in {place}");
+        }
+        lines.push(line);
+    }
+
+    lines.extend(view.left_behind.iter().map(|sentence| format!("warning: {sentence}")));
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}
+
+/// Compose gets nothing of the services that the fleet's cache has replaced.
+fn cache_warnings(project: &ProjectView) -> Vec<String> {
+    let caches = project.services.iter().filter_map(|service| service.cache.as_ref());
+    caches.map(|cache| format!("the keys of the cache {cache} stay in the fleet")).collect()
+}
+
+fn first_request(folder: &Path, args: &HandBackArgs) -> HandBackRequest {
+    let mut request = HandBackRequest::default();
+    request.origin = project_origin::origin(folder);
+    request.checkout = Checkout::of(folder);
+    request.force = args.force;
+    request
+}
+
+/// Fails unless the node runs on this machine, and sees the project's folder.
+fn check_same_host(view: &HandBackView, folder: &Path) -> Result<(), CliError> {
+    if view.is_on_clients_host {
+        return Ok(());
+    }
+    let message = format!("the node {} does not see {}", view.node, folder.display());
+    Err(CliError::new(Exit::Failed, message)
+        .hint("run the command as root on the host that will run Compose, in a folder outside /tmp"))
 }
 
 pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackArgs) -> Result<(), CliError> {
+    let format = args.format.format;
     let input = args.source.input(cli.terminal)?;
     let (name, folder) = project_source::locate(&input)?;
     let known = cli.client.inspect_project(&name).await?;
-    let option = args.source.project.as_ref().map(|name| format!(" -p {name}")).unwrap_or_default();
-    if option.is_empty() {
+    if args.source.project.is_none() {
         let hint = format!("if this folder is for that project, run `longshore hand-back -p {name}`");
         project_origin::check_origin_of_data(&known, &folder).map_err(|error| error.hint(hint))?;
     }
-    let mut request = HandBackRequest::default();
-    request.origin = project_origin::origin(&folder);
-    request.checkout = Checkout::of(&folder);
-    request.force = args.force;
-    let client = cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT);
-    let destinations = Destinations::new(input, &folder, &args.allow);
-    let mut command = HandBack { name: &name, folder: &folder, destinations, client, request, shown: None };
+    let mut command = HandBack {
+        name: &name,
+        folder: &folder,
+        request: first_request(&folder, &args),
+        client: cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT),
+        destinations: Destinations::new(input, &folder, &args.allow),
+        last_progress: None,
+    };
 
+    // Find all that would fail while the project still runs.
     let mut view = command.step(HandBackStep::Check).await?;
-    let format = args.format.format;
     if view.is_handed_back {
         return cli
             .show(format, &view, |view, _| format!("{name} was handed back on {} already\n", view.node));
     }
-    if !view.is_on_clients_host {
-        let message = format!("the node {} does not see {}", view.node, folder.display());
-        return Err(CliError::new(Exit::Failed, message)
-            .hint("run the command as root on the host that will run Compose, in a folder outside /tmp"));
-    }
-    show_paths(&command.check_folders(cli, &view).await?, &mut view);
+    check_same_host(&view, &folder)?;
+    use_host_paths(&command.check_folders(cli, &view).await?, &mut view);
     placeholders::check(&cli.terminal.variables, &view.items)?;
-    let caches = known.services.iter().filter_map(|service| service.cache.as_ref());
-    let caches =
-        Vec::from_iter(caches.map(|cache| format!("the keys of the cache {cache} stay in the fleet")));
-    view.left_behind.extend(caches.clone());
+    view.left_behind.extend(cache_warnings(&known));
+
+    let plan = listed(&view, "to be handed back");
     if args.dry_run {
-        return cli.show(format, &view, |view, _| {
-            listed(view, false) + &format!("dry run: {name} was not changed\n")
-        });
+        return cli.show(format, &view, |_, _| format!("{plan}dry run: {name} was not changed\n"));
     }
     if cli.terminal.stdin_is_terminal && !args.yes {
-        cli.terminal.report(&listed(&view, false));
-        cli.terminal
-            .confirm(&format!("Stop {name}, and hand it back to Compose on {}?", view.node), false)?;
+        cli.terminal.report(&plan);
+        let question = format!("Stop {name}, and hand it back to Compose on {}?", view.node);
+        cli.terminal.confirm(&question, args.yes)?;
     }
 
     remove::remove_after_last_writes(cli, &name).await?;
@@ -272,11 +351,11 @@ pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackAr
     if find(&cli.client, &name).await?.is_some() {
         let hint = format!("{name} is down, and has all its data; repeat the command, or run `longshore up`");
         view = Box::pin(command.carry_out(cli, &view)).await.map_err(|error| error.or_hint(hint))?;
-        view.left_behind.extend(caches);
+        view.left_behind.extend(cache_warnings(&known));
     }
+
     view.is_handed_back = true;
-    cli.show(format, &view, |view, _| {
-        listed(view, true)
-            + &format!("{name} has left the fleet; start it with `docker compose{option} up -d`\n")
-    })
+    let option = args.source.project.as_ref().map(|name| format!(" -p {name}")).unwrap_or_default();
+    let last_line = format!("{name} has left the fleet; start it with `docker compose{option} up -d`\n");
+    cli.show(format, &view, |view, _| listed(view, "handed back") + &last_line)
 }

@@ -19,7 +19,7 @@ const IMAGE: &str = "longshore-placeholder:empty";
 /// A tar without files.
 const EMPTY_TAR: [u8; 1_024] = [0; 1_024];
 
-/// Returns its output.
+/// Runs `docker` with this standard input, and returns its output.
 fn run(command: &mut Command, input: &[u8]) -> Result<String, CliError> {
     let failed = |why: String| {
         CliError::new(
@@ -33,6 +33,7 @@ fn run(command: &mut Command, input: &[u8]) -> Result<String, CliError> {
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input));
         child.wait_with_output()
     });
+
     let ended = ended.map_err(|error| failed(error.to_string()))?;
     if !ended.status.success() {
         return Err(failed(String::from_utf8_lossy(&ended.stderr).trim().to_owned()));
@@ -48,22 +49,27 @@ pub(super) fn check(variables: &Variables, items: &[HandBackItem]) -> Result<(),
     Ok(())
 }
 
+/// Creates a placeholder container for each service that has anonymous volumes.
 pub(super) fn create(variables: &Variables, project: &str, items: &[HandBackItem]) -> Result<(), CliError> {
     let docker = |verb| command(variables, verb);
-    let mut mounts: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (volume, mount) in items.iter().filter_map(|item| Some((&item.destination, item.mount.as_ref()?))) {
-        // Another engine than the node's would create an empty one.
+    let mut mounts_by_service: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for item in items {
+        let Some(mount) = &item.mount else { continue };
+        let volume = &item.destination;
+        // If `docker` talks to another engine than the node does, that would create an empty
+        // volume.
         run(docker("volume").args(["inspect", volume]), &[])?;
+
+        // The value of `--mount` is a line of CSV, in which quotes are doubled.
         let target = mount.target.replace('"', "\"\"");
-        mounts
-            .entry(&mount.service)
-            .or_default()
-            .push(format!("--mount=source={volume},\"target={target}\""));
+        let option = format!("--mount=source={volume},\"target={target}\"");
+        mounts_by_service.entry(&mount.service).or_default().push(option);
     }
-    if mounts.is_empty() {
+    if mounts_by_service.is_empty() {
         return Ok(());
     }
 
+    // An interrupted attempt may have left placeholders.
     let label = format!("label={PLACEHOLDER_LABEL}={project}");
     for earlier in run(docker("ps").args(["--all", "--quiet", "--filter", &label]), &[])?.lines() {
         run(docker("rm").arg(earlier), &[])?;
@@ -71,24 +77,28 @@ pub(super) fn create(variables: &Variables, project: &str, items: &[HandBackItem
     if run(docker("images").args(["--quiet", IMAGE]), &[])?.is_empty() {
         run(docker("import").args(["-", IMAGE]), &EMPTY_TAR)?;
     }
-    for (service, mounts) in mounts {
-        let labels = [
-            ("project", project),
-            ("service", service),
-            ("container-number", "1"),
-            ("oneoff", "False"),
-            // It is never Compose's own, so `up` replaces the container.
-            ("config-hash", "placeholder"),
-        ];
-        let mut create = docker("create");
-        create.args(labels.map(|(name, value)| format!("--label=com.docker.compose.{name}={value}")));
-        create.arg(format!("--label={PLACEHOLDER_LABEL}={project}")).args(mounts);
-        create.arg(format!("--name={project}-{service}-1")).args([
-            "--network=none",
-            IMAGE,
-            "/run-docker-compose-up",
-        ]);
-        run(&mut create, &[])?;
+
+    for (service, mounts) in mounts_by_service {
+        run(&mut create_command(variables, project, service, &mounts), &[])?;
     }
     Ok(())
+}
+
+/// The `docker create` of a container that Compose takes for the service's own.
+fn create_command(variables: &Variables, project: &str, service: &str, mounts: &[String]) -> Command {
+    let labels = [
+        ("project", project),
+        ("service", service),
+        ("container-number", "1"),
+        ("oneoff", "False"),
+        // This hash is never Compose's own, so `up` replaces the container.
+        ("config-hash", "placeholder"),
+    ];
+
+    let mut create = command(variables, "create");
+    create.args(labels.map(|(name, value)| format!("--label=com.docker.compose.{name}={value}")));
+    create.arg(format!("--label={PLACEHOLDER_LABEL}={project}")).args(mounts);
+    create.arg(format!("--name={project}-{service}-1"));
+    create.args(["--network=none", IMAGE, "/run-docker-compose-up"]);
+    create
 }
