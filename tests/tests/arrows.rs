@@ -106,6 +106,14 @@ fn modules_have_no_import_cycles() {
 }
 
 #[test]
+fn modules_of_the_command_line_have_no_import_cycles() {
+    let sources = all(workspace(), &["node/client".to_owned()]);
+    assert!(sources.iter().any(|source| source.path == "node/client/src/cli/mod.rs"), "`cli` is gone");
+    let violations = cycles(&sources, "node/client/src/", &["cli"]);
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
 fn modules_of_the_node_keep_the_documented_order() {
     let overview = std::fs::read_to_string(workspace().join("docs/design/overview.md")).unwrap();
     let table = overview.split("\n\n").find(|block| block.starts_with("| Module | Contents |")).unwrap();
