@@ -355,6 +355,32 @@ fn the_client_is_built_without_consensus_and_transport() {
     }
 }
 
+#[test]
+fn a_caller_of_the_api_can_leave_out_the_command_line() {
+    const COMMAND_LINE_ONLY: &[&str] = &[
+        "clap",
+        "ratatui",
+        "crossterm",
+        "comfy-table",
+        "indicatif",
+        "longshore-compose",
+        "longshore-volumes",
+    ];
+    let whole = dependencies_of("longshore-client");
+    let api_only =
+        cargo_tree(&["--edges", "no-dev", "--package", "longshore-client", "--no-default-features"]);
+    let api_only = BTreeSet::from_iter(api_only.iter().filter_map(|line| line.split(' ').next()));
+
+    assert!(api_only.contains("longshore-api"), "cargo tree lists too little: {api_only:?}");
+    for name in COMMAND_LINE_ONLY {
+        assert!(
+            whole.contains_key(*name),
+            "the command line is built without {name}; if it was renamed, this test checks nothing"
+        );
+        assert!(!api_only.contains(name), "the client is built with {name} even without the feature `cli`");
+    }
+}
+
 /// Cargo adds the features of dev-dependencies only when it builds tests. If they changed a crate
 /// of the programs, `scripts/test` would compile again what `scripts/demo` has built.
 #[test]

@@ -1,8 +1,9 @@
 //! The command line, and the Rust client of the HTTP API.
 //!
 //! Does not depend on consensus, storage or Docker. The client is [`api::client::Client`];
-//! `examples/greet.rs` shows how to use it.
+//! `examples/greet.rs` shows how to use it. The command line is behind the default feature `cli`.
 
+#[cfg(feature = "cli")]
 pub mod cli;
 
 pub use longshore_api::{overview, run_options, validation};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use clap::ValueEnum;
 use serde::Serialize;
 
 /// One test. Phases run in this order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     Health,
@@ -21,7 +21,8 @@ pub enum Phase {
 }
 
 /// A set of phases.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
     /// Health, security, baseline, load, stress and leak: safe on a fleet at work
@@ -72,6 +73,18 @@ impl Default for Plan {
 }
 
 impl Phase {
+    const ALL: [Self; 9] = [
+        Self::Health,
+        Self::Security,
+        Self::Baseline,
+        Self::Load,
+        Self::Stress,
+        Self::Leak,
+        Self::Scaling,
+        Self::Failover,
+        Self::Endurance,
+    ];
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Health => "health",
@@ -96,10 +109,7 @@ impl Profile {
     }
 
     pub fn phases(self) -> impl Iterator<Item = Phase> {
-        Phase::value_variants()
-            .iter()
-            .copied()
-            .filter(move |phase| self == Self::Full || *phase <= Phase::Leak)
+        Phase::ALL.into_iter().filter(move |phase| self == Self::Full || *phase <= Phase::Leak)
     }
 }
 
@@ -142,5 +152,17 @@ impl Plan {
         };
         let kill = self.kill.as_ref().filter(|_| phase == Phase::Failover);
         (does, kill.map_or_else(|| disturbs.to_owned(), |node| format!("{disturbs}; kills {node}")))
+    }
+}
+
+#[cfg(all(test, feature = "clap"))]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    #[test]
+    fn the_full_profile_has_every_phase() {
+        assert_eq!(Vec::from_iter(Profile::Full.phases()), Phase::value_variants());
     }
 }

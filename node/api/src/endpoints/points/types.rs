@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 use crate::types::{BackupEdit, BackupView};
 
 /// How containers are kept from writing while a point is finished.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "snake_case")]
 pub enum PointConsistency {
     /// Freeze them for a moment: the application finds what a power cut would have left

@@ -1,7 +1,6 @@
 //! JSON types of the scaling of runs. Loads are in processors, in MiB, or in the user's own unit,
 //! as the goal says.
 
-use clap::ValueEnum;
 use longshore_model::scaling::{ForecastMode, Goal, ScalePolicy};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -21,7 +20,8 @@ pub enum ScaleGoal {
 }
 
 /// What forecasts do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "snake_case")]
 pub enum Forecasting {
     /// Nothing

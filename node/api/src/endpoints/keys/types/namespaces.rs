@@ -6,7 +6,8 @@ use utoipa::ToSchema;
 use crate::types::BytesView;
 
 /// What a read sees, unless its connection asks for something else.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "snake_case")]
 pub enum ReadConsistency {
     /// Every write that was acknowledged to anybody
@@ -19,7 +20,8 @@ pub enum ReadConsistency {
 }
 
 /// What becomes of a write while its group has no quorum.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "snake_case")]
 pub enum OnQuorumLoss {
     /// It fails
@@ -30,7 +32,8 @@ pub enum OnQuorumLoss {
 }
 
 /// Which keys are removed when a namespace is full.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "snake_case")]
 pub enum EvictionPolicy {
     /// Those that were not read for the longest time
