@@ -148,6 +148,9 @@ class Machines:
         self.engines.docker(1, "rm", "made")
         self.engines.docker(1, "rmi", image, base)
 
+    def set_registry(self, is_up: bool) -> None:
+        self.engines.run(SCRIPTS / "docker-hosts", "start" if is_up else "stop", "registry", "--dir", self.engines.folder / "h")
+
     def power_off(self, host: str) -> None:
         self.engines.power_off(self.numbers[host])
         self.disks.unmount(self.numbers[host])

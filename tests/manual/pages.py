@@ -1,6 +1,7 @@
 """Reads the commands and outputs that a page shows, and compares a shown output with a real one."""
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -13,8 +14,11 @@ NUMBER = r"\d+(?:\.\d+)?"
 # What differs from run to run, and the word that stands for it in a comparison.
 VARYING = {
     r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?Z?)?|\b\d\d:\d\d(?::\d\d)?\b|\b\d{8}-\d{6}\b": "TIME",
+    r"\b(?:pt|job|op)(?:-\d+)+\b": "ID",
+    r"\b\d+\.\d+\.\d+\+\w+\b": "ENGINE",
     r"\b[a-z]?\d+(?:-\d+){2,}\b|\b(?=[a-f]*\d)[0-9a-f]{8,}(?:-[0-9a-f]{4,})*\b": "ID",
     rf"(?<![\w.=])(?:{NUMBER} ?(?:µs|ms|s|min|m|h|d) ?)+(?!\w)": "DURATION ",
+    r"DURATION +ago\b|\bnow\b": "AGE",
     rf"\b{NUMBER} ?(?:[KMGT]iB|[kMGT]?B|bytes)\b": "SIZE",
     rf"\b{NUMBER} ?%": "SHARE",
 }
@@ -75,16 +79,18 @@ def as_shown(printed: str) -> list[str]:
     return [line.rstrip() for line in SECRET.sub(r"\1...", printed).rstrip().splitlines()]
 
 
-def essence(line: str) -> str:
-    """A line without its ids, times, sizes and column widths."""
+def essence(line: str, alike: Sequence[str]) -> str:
+    """A line without its ids, times, sizes and column widths, and with one name for the hosts in `alike`."""
+    for host in alike:
+        line = re.sub(rf"\b{host}\b", "HOST", line)
     for pattern, word in VARYING.items():
         line = re.sub(pattern, word, line)
     return " ".join(line.split())
 
 
-def matches(shown: list[str], printed: list[str]) -> bool:
-    pattern = "".join(r"(?:.*\n)*" if line == ANY_LINES else re.escape(essence(line)) + "\n" for line in shown)
-    return re.fullmatch(pattern, "".join(essence(line) + "\n" for line in printed)) is not None
+def matches(shown: list[str], printed: list[str], alike: Sequence[str] = ()) -> bool:
+    pattern = "".join(r"(?:.*\n)*" if line == ANY_LINES else re.escape(essence(line, alike)) + "\n" for line in shown)
+    return re.fullmatch(pattern, "".join(essence(line, alike) + "\n" for line in printed)) is not None
 
 
 def record(command: Command, printed: list[str]) -> None:

@@ -50,6 +50,8 @@ class Reader:
         self.stand_ins: dict[str, str] = {}
         # The last printed token or key of each kind, by the form that pages show, such as `LSJ1-...`.
         self.secrets: dict[str, str] = {}
+        # Hosts among which the fleet chooses freely, so that an output may name any of them.
+        self.alike: Sequence[str] = ()
         # The `export` lines so far.
         self.exports: list[str] = []
         # A command with `logs -f` is interrupted once it has printed this.
@@ -70,10 +72,13 @@ class Reader:
         ended = self.machines.engines.attempt(*self.machines.shell(self.host, f"longshore {line} --format json"))
         return json.loads(ended.stdout or "null")
 
+    def printed_by(self, line: str) -> str:
+        """For polling: it accepts any exit code, and adds nothing to the journey's own output."""
+        return self.machines.engines.attempt(*self.machines.shell(self.host, f"exec 2>&1; {line}")).stdout
+
     def until(self, line: str, text: str, limit_s: float = 90) -> None:
         """Waits until a line that changes nothing prints the text, with any exit code."""
-        command = self.machines.shell(self.host, f"exec 2>&1; {line}")
-        eventually(lambda: text in self.machines.engines.attempt(*command).stdout, limit_s)
+        eventually(lambda: text in self.printed_by(line), limit_s)
 
     def form_fleet(self) -> None:
         """Of all hosts, with the default settings."""
@@ -182,7 +187,7 @@ class Reader:
 
     def _compare(self, command: Command, printed: list[str]) -> None:
         self.compared.append(command)
-        if not command.output or pages.matches(command.output, printed):
+        if not command.output or pages.matches(command.output, printed, self.alike):
             return
         if self.is_recording:
             pages.record(command, printed)

@@ -30,7 +30,7 @@ def count(hosts, name):
 
 
 def set_up(hosts):
-    [file] = re.findall(r"```yaml\n(.*?)```", (SCRIPTS.parent / "docs/guides/offsite.md").read_text(), re.DOTALL)
+    [file] = re.findall(r"```yaml\n(.*?)```", (SCRIPTS.parent / "docs/reference/backups.md").read_text(), re.DOTALL)
     hosts.run(SCRIPTS / "app-images", "push", hosts.registry, "postgres", "mariadb", "php-fpm")
     (hosts.files / "compose.yaml").write_text(file.replace("image: ", f"image: {hosts.registry}/library/"))
     (hosts.files / ".env").write_text("PASSWORD=only-for-this-test\n")
