@@ -19,9 +19,11 @@ impl Points {
         Runtime::unix_time_ms().saturating_add_signed(ahead_ms).saturating_sub(unix_ms)
     }
 
-    /// How long log time has stood still since a point with these two times.
+    /// How long log time has stood still since a point was taken. `taken` is the point's log time,
+    /// and `unix_ms` its wall clock time.
     pub(crate) fn stalled_ms(&self, session: &Session, taken: LogTime, unix_ms: u64, now: LogTime) -> u64 {
-        let stalled_ms = self.wall_age_ms(session, unix_ms).saturating_sub(now.0.saturating_sub(taken.0));
+        let log_age_ms = now.0.saturating_sub(taken.0);
+        let stalled_ms = self.wall_age_ms(session, unix_ms).saturating_sub(log_age_ms);
         if stalled_ms > TOLERANCE_MS { stalled_ms } else { 0 }
     }
 
@@ -34,21 +36,25 @@ impl Points {
         now.0.saturating_sub(taken.0) + self.stalled_ms(session, taken, unix_ms, now)
     }
 
-    /// How much older than a point the oldest write may be that a return to it loses. After an
-    /// undo, the newest point can be of a generation that never had the present one's writes.
+    /// How long before the point of `unix_ms` the writes begin that its restore would lose.
+    ///
+    /// That is usually 0. But after an undo, the point can be of another generation of the volumes,
+    /// which never had the present one's writes. The loss then begins where the two diverged.
     pub(crate) fn loss_before_ms(session: &Session, unix_ms: u64) -> u64 {
-        let replaced_since = session.generations.retained.iter().filter(|it| it.replaced_ms >= Some(unix_ms));
-        let existed =
-            replaced_since.filter(|it| it.start.as_ref().is_none_or(|start| start.unix_ms <= unix_ms));
-        let diverged_ms = existed.filter_map(|generation| session.diverged_ms(generation)).min();
+        let existing_at_the_point = session.generations.retained.iter().filter(|generation| {
+            let had_begun = generation.start.as_ref().is_none_or(|start| start.unix_ms <= unix_ms);
+            let was_replaced_later = generation.replaced_ms >= Some(unix_ms);
+            had_begun && was_replaced_later
+        });
+        let diverged_ms =
+            existing_at_the_point.filter_map(|generation| session.diverged_ms(generation)).min();
         unix_ms.saturating_sub(diverged_ms.unwrap_or(unix_ms))
     }
 
     /// Whether a point has become due while log time stood still.
     pub(super) fn is_overdue(&self, session: &Session, every_ms: u64, now: LogTime) -> bool {
-        let Some((last, newest)) = session.last_attempt.as_ref().zip(session.own_points().next()) else {
-            return false;
-        };
+        let Some(last) = &session.last_attempt else { return false };
+        let Some(newest) = session.own_points().next() else { return false };
         // A clock that jumps must not cause one point after another.
         let has_rested = last.error.is_none() && now.0 >= last.began.0 + EVERY_MIN_MS;
         has_rested && self.age_ms(session, newest.taken, newest.unix_ms, now) >= every_ms

@@ -26,20 +26,23 @@ pub(super) struct Found<'a> {
 /// What `point get` reads.
 pub(super) enum Readable<'a> {
     File(&'a Entry),
-    /// Its name in the tar, and all that is in it.
     Folder {
+        /// The folder's name in the tar.
         top: String,
+        /// Everything in the folder.
         tree: Tree,
     },
 }
 
-/// A project's folder is named as its compose file has it.
+/// The name under which users see a volume. One that holds a project's folder shows as the path in
+/// the compose file.
 pub(super) fn shown_name(volume: &str) -> String {
     volume_folder(volume).map_or_else(|| volume.to_owned(), |(_, path)| written_path(path))
 }
 
 fn view(volume: &str, entry: &Entry) -> PointFile {
-    let (stat, text) = (entry.stat, |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned());
+    let stat = entry.stat;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let kind = match stat.kind {
         Kind::File => "file",
         Kind::Folder => "folder",
@@ -59,23 +62,25 @@ fn view(volume: &str, entry: &Entry) -> PointFile {
 }
 
 impl<'a> Found<'a> {
-    /// `place`: `VOLUME:/PATH`. The volumes of a project need not have its name in front.
+    /// Finds `place`, which is `VOLUME:/PATH`. `VOLUME` may lack the project's prefix, or `./`.
     pub(super) fn at(trees: &'a [(String, Tree)], place: &str, project: &str) -> Result<Self, Failure> {
         let (name, path) = place.split_once(':').unwrap_or((place, ""));
         let mut names = Vec::from_iter(trees.iter().map(|(volume, _)| shown_name(volume)));
-        let forms = [name.to_owned(), format!("{project}_{name}"), format!("./{name}")];
-        let Some(at) = forms.iter().find_map(|form| names.iter().position(|it| it == form)) else {
+        let spellings = [name.to_owned(), format!("{project}_{name}"), format!("./{name}")];
+        let index = spellings.iter().find_map(|spelling| names.iter().position(|name| name == spelling));
+        let Some(index) = index else {
             return Err(Failure::lasting(format!(
                 "the point has no volume {name:?}; it has: {}",
                 names.join(", ")
             )));
         };
-        let volume = names.swap_remove(at);
-        let (_, tree) = &trees[at];
+        let volume = names.swap_remove(index);
+        let (_, tree) = &trees[index];
 
         let path = Vec::from_iter(path.split('/').filter(|part| !["", "."].contains(part))).join("/");
-        let single = if path.is_empty() { tree.find(SINGLE_FILE.as_bytes()) } else { None };
-        match single.or(tree.find(path.as_bytes())) {
+        // A volume that stands for one mounted file has that file under a fixed name.
+        let single_file = if path.is_empty() { tree.find(SINGLE_FILE.as_bytes()) } else { None };
+        match single_file.or(tree.find(path.as_bytes())) {
             Some(entry) => Ok(Self { volume, tree, entry }),
             None => Err(Failure::lasting(format!("the point has no {volume}:/{path}"))),
         }
@@ -87,7 +92,7 @@ impl<'a> Found<'a> {
     }
 
     pub(super) fn readable(&self) -> Result<Readable<'a>, Failure> {
-        // Only the first name of a file has its content.
+        // Of several hard links, only the first has the content.
         let entry = self.entry.same_as.as_ref().and_then(|first| self.tree.find(first)).unwrap_or(self.entry);
         let place = self.place();
         match (entry.stat.kind, view(&self.volume, entry).target) {
@@ -107,26 +112,28 @@ impl<'a> Found<'a> {
 /// The entries of a folder, or one file. Without a `place`, the volumes.
 pub(super) fn list(trees: &[(String, Tree)], place: &str, project: &str) -> Result<Vec<PointFile>, Failure> {
     if place.is_empty() {
-        let top = |(name, tree): &(String, Tree)| {
-            Some(PointFile { bytes: tree.bytes(), ..view(&shown_name(name), tree.find(b"")?) })
+        let volume_view = |(name, tree): &(String, Tree)| {
+            let top_folder = tree.find(b"")?;
+            Some(PointFile { bytes: tree.bytes(), ..view(&shown_name(name), top_folder) })
         };
-        return Ok(trees.iter().filter_map(top).collect());
+        return Ok(trees.iter().filter_map(volume_view).collect());
     }
+
     let Found { volume, tree, entry } = Found::at(trees, place, project)?;
-    let all = match entry.stat.kind {
+    let entries = match entry.stat.kind {
         Kind::Folder => tree.children(&entry.path).take(ENTRIES_MAX + 1).collect(),
         _ => vec![entry],
     };
-    if all.len() > ENTRIES_MAX {
+    if entries.len() > ENTRIES_MAX {
         return Err(Failure::lasting(format!(
             "the folder has more than {ENTRIES_MAX} entries; `point get` gives a tar of it"
         )));
     }
-    Ok(all.into_iter().map(|entry| view(&volume, entry)).collect())
+    Ok(entries.into_iter().map(|entry| view(&volume, entry)).collect())
 }
 
 impl Points {
-    /// See [`list`].
+    /// Lists `place`, which is `VOLUME:/PATH`, in a point that the fleet holds.
     pub(crate) async fn list_files(
         self: &Arc<Self>,
         point: &Point,

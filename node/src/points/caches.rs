@@ -21,15 +21,18 @@ use super::reading::{FEED_BYTES, Reading};
 use super::runner::Attempt;
 use crate::cache::{WholeError, WholeRequest};
 
-/// Containers may be paused meanwhile.
+/// Short, because the containers may be paused while a cache freezes its keys.
 const FREEZE_TIMEOUT: Duration = Duration::from_millis(PAUSE_USUAL_MS / 2);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
-/// Begins each of the lacks of a point that is a cache. The namespace follows.
+/// A point lists what it lacks as texts. That of a cache is this prefix and the namespace.
 const LACK_PREFIX: &str = "the cache ";
+/// After this many failed attempts, a point goes on without the caches that it cannot read.
+const FAILURES_BEFORE_OMISSION: u32 = 2;
 
 /// A cache on its way into a point.
 pub(super) struct SavedCache {
     namespace: String,
+    /// Names the frozen keys on the cache's leader.
     id: u64,
     /// Empty until it is fetched.
     dump: Result<Blob, WholeError>,
@@ -47,19 +50,20 @@ pub(super) fn unrestored_caches(lacks: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// Those that answer for the services of a project.
+/// The namespaces of the caches that stand in for a project's services.
 pub(super) fn namespaces_of(ProjectInfo { project, .. }: &ProjectInfo) -> Vec<String> {
     let cached = project.services.iter().filter(|service| service.cache.is_some());
     cached.map(|service| cache_name(project.name.as_str(), &service.name)).collect()
 }
 
 impl Attempt {
-    /// The namespaces that the project uses.
+    /// The namespaces of the caches that the session's project uses.
     pub(super) async fn caches(&self) -> Result<Vec<String>, Failure> {
         self.points.caches_of(&self.info.session.name).await
     }
 
-    /// Fixes the moment that the point shows of them.
+    /// Lets each cache set its present keys aside, for [`Self::fetch_caches`]. That fixes the
+    /// moment that the point shows.
     pub(super) async fn freeze(&self, namespaces: &[String]) -> Vec<SavedCache> {
         self.freeze_with(namespaces, WholeRequest::Freeze).await
     }
@@ -74,6 +78,7 @@ impl Attempt {
         self.fetch_caches(caches).await
     }
 
+    /// Freezes all caches at the same time. `request` gets a new id for each.
     async fn freeze_with(
         &self,
         namespaces: &[String],
@@ -91,31 +96,33 @@ impl Attempt {
         futures_util::future::join_all(frozen).await
     }
 
-    /// A leader keeps frozen keys only for a minute.
+    /// Downloads the frozen keys. Call it soon: a cache's leader keeps them only for a minute.
     pub(super) async fn fetch_caches(&self, mut caches: Vec<SavedCache>) -> Vec<SavedCache> {
-        for cache in caches.iter_mut().filter(|it| it.dump.is_ok()) {
+        for cache in &mut caches {
+            if cache.dump.is_err() {
+                continue;
+            }
             self.progress.begin(format!("reading the cache {}", cache.namespace), 0);
-            let answer = self
-                .points
-                .wholes
-                .ask(&cache.namespace, WholeRequest::Dump(cache.id), TRANSFER_TIMEOUT)
-                .await;
-            cache.dump = answer.map(|mut all| all.pop().unwrap_or_default());
+            let request = WholeRequest::Dump(cache.id);
+            let answer = self.points.wholes.ask(&cache.namespace, request, TRANSFER_TIMEOUT).await;
+            cache.dump = answer.map(|mut blobs| blobs.pop().unwrap_or_default());
         }
         caches
     }
 
-    /// Returns those that the point lacks. A cache without a quorum must not cost a database its
-    /// backups, so the last attempt goes on without it.
+    /// Writes the caches into a new point. Returns those that the point lacks, in words.
     pub(super) async fn save_caches(
         &self,
         reading: &mut Reading<'_>,
         caches: &[SavedCache],
     ) -> Result<Vec<String>, Failure> {
-        let (may_lack, mut lacks) = (
-            !self.info.runs.is_empty() && (self.job.failures >= 2 || self.job.task == Task::Move),
-            Vec::new(),
-        );
+        // A cache without a quorum must not cost a database its backups, so the last attempt goes
+        // on without it. A move does not restore caches at all.
+        let has_volumes = !self.info.runs.is_empty();
+        let is_last_attempt = self.job.failures >= FAILURES_BEFORE_OMISSION;
+        let may_lack = has_volumes && (is_last_attempt || self.job.task == Task::Move);
+
+        let mut lacks = Vec::new();
         for SavedCache { namespace, dump, .. } in caches {
             match dump {
                 Ok(dump) => {
@@ -130,28 +137,33 @@ impl Attempt {
                     lacks.push(format!("{LACK_PREFIX}{namespace}"));
                 }
                 Err(error) => {
-                    return Err(Failure::passing(format!("cannot read the cache {namespace}: {error}")));
+                    return Err(Failure::transient(format!("cannot read the cache {namespace}: {error}")));
                 }
             }
         }
         Ok(lacks)
     }
 
-    /// Lets the caches follow the job's switch.
+    /// Gives the caches the keys that belong to the volumes to which the job has switched.
     pub(super) async fn switch_caches(&self) -> Result<(), Failure> {
-        let (session, job) =
-            (&self.info.session, lot(&[self.job.id.to_string().as_bytes(), &self.job.began.0.to_le_bytes()]));
+        let session = &self.info.session;
+        // The same in every attempt, so that the step can be repeated.
+        let job = lot(&[self.job.id.to_string().as_bytes(), &self.job.began.0.to_le_bytes()]);
         let switch = u64::from(session.switches);
+
         match self.job.task {
             Task::Restore | Task::Copy => {
                 self.progress.begin("restoring the caches", 0);
-                self.points.restore_caches(&session.name, self.source_point()?, (job, switch)).await
-            }
-            // A cache has only the keys that the switch before this one has replaced.
-            Task::Undo if session.generations.chosen.is_some_and(|it| it.switch + 2 != session.switches) => {
-                Ok(())
+                self.points.restore_caches(&session.name, self.source_point()?, job, switch).await
             }
             Task::Undo => {
+                // A cache has only the keys that the switch before this one has replaced.
+                let chosen = session.generations.chosen;
+                let undoes_an_older_switch =
+                    chosen.is_some_and(|chosen| chosen.switch + 2 != session.switches);
+                if undoes_an_older_switch {
+                    return Ok(());
+                }
                 for namespace in self.caches().await? {
                     self.points.change_cache(&namespace, WholeRequest::Undo { job, switch }).await?;
                 }
@@ -172,7 +184,7 @@ impl Points {
         })
     }
 
-    /// Those that its services use.
+    /// The namespaces that a project's services use at present.
     pub(crate) async fn caches_of(&self, name: &SessionId) -> Result<Vec<String>, Failure> {
         if self.kept_caches(name).is_empty() {
             return Ok(Vec::new());
@@ -187,20 +199,24 @@ impl Points {
             .map_err(|error| Failure::lasting(format!("cannot restore the cache {namespace}: {error}")))
     }
 
-    /// A cache that the point does not have stays as it is.
+    /// Replaces the keys of a project's caches by those in a point. A cache that the point does not
+    /// have stays as it is. `job` and `switch` go into [`WholeRequest::Restore`].
     pub(crate) async fn restore_caches(
         self: &Arc<Self>,
         name: &SessionId,
         point: &Point,
-        (job, switch): (u64, u64),
+        job: u64,
+        switch: u64,
     ) -> Result<(), Failure> {
         for namespace in self.caches_of(name).await? {
             let source = self.source(point).await?;
-            let (_, tree) = source.root.split_trees(source.trees().await?);
-            // A copy has another name than its original.
+            let tree = source.hidden_tree().await?;
+
+            // In a copy of a project, the namespaces have other names than in the point.
             let service = &namespace[cache_name(name.as_str(), "").len()..];
             let original = cache_name(Payload::of(&source.root)?.session.as_str(), service);
             let Some(entry) = tree.find(file_of(&original).as_bytes()) else { continue };
+
             let mut dump = Vec::with_capacity(entry.stat.size as usize);
             for parts in Vec::from_iter(longshore_volumes::archive::contents(entry)).chunks(CHUNKS) {
                 dump.extend_from_slice(&source.read_parts(parts.to_vec()).await?);

@@ -20,9 +20,24 @@ pub(super) const PACKS_MAX: usize = 8_192;
 /// Most ranges in one read, and most nodes to copy from.
 pub(super) const RANGES_MAX: usize = 1_024;
 pub(super) const SOURCES_MAX: usize = 32;
+/// Most groups in one request.
+const GROUPS_MAX: usize = 256;
 
 /// The name of a pack or root.
 pub(super) type Digest = [u8; 32];
+
+/// A part of a pack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct ByteRange {
+    pub(super) offset: u32,
+    pub(super) len: u32,
+}
+
+impl ByteRange {
+    pub(super) fn all_of(pack: PackInfo) -> Self {
+        Self { offset: 0, len: pack.bytes }
+    }
+}
 
 /// What a node may have to do for a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -33,34 +48,50 @@ pub(crate) enum Duty {
     Keep,
     /// Arming it for automatic failover. Since release 0.11.0.
     Cover,
-    /// Fetching what its newest point needs. Only the node itself asks for that.
+    /// Fetching the images and files that its newest point needs. Only the node itself asks for
+    /// that.
     Supply,
-    /// Its copy to a target, or its drill. Since release 0.21.0, like the next.
+    /// An off-site task: its copy to a target, or its drill. The log prints this name. Since
+    /// release 0.21.0, like the next.
     Chore,
     /// Applying its newest point to warm volumes.
     Warm,
 }
 
-/// A request. The names of the replies follow.
+/// One duty for one session. A node runs at most one task for each.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SessionDuty {
+    pub(super) session: SessionId,
+    pub(super) duty: Duty,
+}
+
+/// The state of a duty whose task runs.
+pub(super) struct RunningDuty {
+    /// A reminder has arrived, perhaps after the task had read the session's record.
+    pub(super) must_repeat: bool,
+}
+
+/// A request to another node. The comment of each variant begins with the type of its reply.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum Call {
     /// `()`. A hint: the receiver reads the session's record.
     Look { session: SessionId, duty: Duty },
     /// `u64`: bytes that packs may still take.
     Room,
-    /// `Option<Blob>`: these ranges of a pack (offset and length), one after the other.
-    Read { pack: Digest, ranges: Vec<(u32, u32)> },
+    /// `Option<Blob>`: these ranges of a pack, one after the other.
+    Read { pack: Digest, ranges: Vec<ByteRange> },
     /// `Vec<PackInfo>`: those that the receiver lacks. It keeps the others until the job has ended.
     Missing { job: Option<JobId>, packs: Vec<PackInfo> },
     /// `()`, once the pack is durable. The receiver keeps it until the job has ended.
     Copy { job: JobId, pack: PackInfo, from: Vec<NodeId> },
-    /// `()`: as far as the receiver can tell, it could do this.
+    /// `()`: the receiver sees no obstacle to this restore.
     Validate(Box<Restoration>),
     /// `Vec<Gap>`: what is not protected in these groups, as its replicas have it. Wakes no group.
     Gaps { groups: Vec<GroupId> },
     /// `bool`: the receiver has read the pack, and it is intact. A damaged one counts as missing.
     Check(PackInfo),
-    /// `()`: the receiver has covered this session. `None`: it has a guard. Since release 0.11.0.
+    /// `()`: the receiver has armed this session for automatic failover. `None` only asks whether
+    /// its guard runs. Since release 0.11.0.
     Cover(Option<SessionId>),
     /// `()`, once it is durable. `generation`: the recoveries that the sender knows of. Since
     /// release 0.16.0, like the next.
@@ -76,7 +107,7 @@ pub(crate) enum Call {
     OneCopies { groups: Vec<GroupId> },
     /// `Option<Summary>`; none if the volume is missing. Since release 0.29.0, like the next.
     Summarize { project: SessionId, volume: String },
-    /// `Fate`.
+    /// `Fate`: whether the receiver has deleted the volume.
     Delete(Deletion),
 }
 
@@ -87,11 +118,8 @@ impl Message for Call {
         match self {
             Self::Read { ranges, .. } => {
                 wire::at_most(ranges.len(), RANGES_MAX, "ranges")?;
-                wire::at_most(
-                    ranges.iter().map(|(_, len)| *len as usize).sum(),
-                    PIECE_BYTES as usize,
-                    "bytes",
-                )
+                let bytes = ranges.iter().map(|range| range.len as usize).sum();
+                wire::at_most(bytes, PIECE_BYTES as usize, "bytes")
             }
             Self::Missing { packs, .. } => wire::at_most(packs.len(), PACKS_MAX, "packs"),
             Self::Copy { pack, from, .. } => {
@@ -100,7 +128,7 @@ impl Message for Call {
             }
             Self::Check(pack) => wire::at_most(pack.bytes as usize, PACK_BYTES_MAX, "bytes"),
             Self::Gaps { groups } | Self::Copies { groups } | Self::OneCopies { groups } => {
-                wire::at_most(groups.len(), 256, "groups")
+                wire::at_most(groups.len(), GROUPS_MAX, "groups")
             }
             Self::Catalog { .. } | Self::HasOffered(_) | Self::Stopping(_) => Ok(()),
             Self::Summarize { .. } | Self::Delete(_) => Ok(()),

@@ -12,6 +12,7 @@ use longshore_model::sessions::{JobId, Point, SessionInfo};
 use super::Points;
 use super::calls::Digest;
 use super::failure::{Failure, blocking};
+use super::source::root_of;
 use super::store::Needs;
 
 /// What the collector remembers between two surveys.
@@ -43,49 +44,75 @@ impl Points {
         }
     }
 
+    /// Asks all groups which packs this node must keep, and deletes the others once their grace
+    /// period is over. Returns how many it has deleted.
     async fn survey(self: &Arc<Self>, memory: &mut Memory) -> Result<usize, Failure> {
-        let (store, as_of) = (Arc::clone(&self.store), self.store.now());
+        let store = Arc::clone(&self.store);
+        let as_of = self.store.now();
         if blocking(move || store.is_empty()).await? {
             return Ok(0);
         }
+
         let generation = self.generation();
         let has_offered = self.has_offered(generation).await;
         let sessions = self.router.all_sessions(Some(self.core.me)).await;
         longshore_core::mutant!("collect-without-asking" => {
-            let (store, packs, jobs) = (Arc::clone(&self.store), BTreeSet::new(), BTreeSet::new());
-            return blocking(move || store.collect(Needs { as_of, packs, jobs })).await;
+            let store = Arc::clone(&self.store);
+            let needs = Needs { as_of, packs: BTreeSet::new(), jobs: BTreeSet::new() };
+            return blocking(move || store.collect(needs)).await;
         });
         let sessions = sessions?;
-        // A group that has restarted lacks its points until the nodes have offered their copies.
-        self.core.group.read_barrier().await.map_err(Failure::passing)?;
+
+        // After a recovery, a group lacks its points until the nodes have offered it the copies in
+        // their catalogs. The barrier reveals a recovery during the survey.
+        self.core.group.read_barrier().await.map_err(Failure::transient)?;
         if !has_offered || generation != self.generation() {
             return Ok(0);
         }
+
+        // A job from before this process began may count on any pack.
         let jobs: BTreeSet<JobId> =
             sessions.iter().filter_map(|info| Some(info.session.job.as_ref()?.id)).collect();
-        let earlier = memory.earlier_jobs.get_or_insert_with(|| jobs.clone());
-        earlier.retain(|job| jobs.contains(job));
-        if !earlier.is_empty() {
+        let earlier_jobs = memory.earlier_jobs.get_or_insert_with(|| jobs.clone());
+        earlier_jobs.retain(|job| jobs.contains(job));
+        if !earlier_jobs.is_empty() {
             return Ok(0);
         }
+
+        let packs = self.needed_packs(&sessions, memory).await?;
+        let store = Arc::clone(&self.store);
+        blocking(move || store.collect(Needs { as_of, packs, jobs })).await
+    }
+
+    /// The roots and packs of all points that this node holds for these sessions.
+    async fn needed_packs(
+        self: &Arc<Self>,
+        sessions: &[SessionInfo],
+        memory: &mut Memory,
+    ) -> Result<BTreeSet<Digest>, Failure> {
         let mut roots = BTreeSet::new();
-        for point in sessions.iter().flat_map(all_points).filter(|point| point.holder(self.core.me).is_some())
-        {
-            if roots.insert(point.root.0) && !memory.packs.contains_key(&point.root.0) {
-                match self.source(point).await {
-                    Ok(source) => {
-                        let packs = source.root.packs.values().map(|pack| pack.digest);
-                        memory.packs.insert(point.root.0, packs.collect());
-                    }
-                    // Without its root, its packs are of no use.
-                    Err(failure) if point.is_damaged && !failure.may_pass => {}
-                    Err(failure) => return Err(failure),
+        for point in Vec::from_iter(sessions.iter().flat_map(all_points)) {
+            if point.holder(self.core.me).is_none() {
+                continue;
+            }
+            let root = root_of(point).digest;
+            let is_unread = roots.insert(root) && !memory.packs.contains_key(&root);
+            if !is_unread {
+                continue;
+            }
+
+            match self.source(point).await {
+                Ok(source) => {
+                    let packs = source.root.packs.values().map(|pack| pack.digest);
+                    memory.packs.insert(root, packs.collect());
                 }
+                // Without its root, its packs are of no use.
+                Err(failure) if point.is_damaged && !failure.may_pass => {}
+                Err(failure) => return Err(failure),
             }
         }
+
         memory.packs.retain(|root, _| roots.contains(root));
-        let (store, packs) =
-            (Arc::clone(&self.store), memory.packs.values().flatten().copied().chain(roots).collect());
-        blocking(move || store.collect(Needs { as_of, packs, jobs })).await
+        Ok(memory.packs.values().flatten().copied().chain(roots).collect())
     }
 }

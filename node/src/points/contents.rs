@@ -30,8 +30,9 @@ pub(super) struct Contents {
     pub(super) volumes: BTreeMap<String, String>,
     /// `None`: the present services stay, or there are none.
     pub(super) project: Option<SavedProject>,
-    /// As in [`ProjectCopy`](longshore_model::copies::ProjectCopy).
+    /// Of a copy: the services that stay stopped, because they could act on their host.
     pub(super) left_out: BTreeSet<String>,
+    /// Of a copy: the services whose failure does not fail the job.
     pub(super) excuses: Excuses,
 }
 
@@ -41,7 +42,7 @@ pub(crate) struct Preview {
     pub(crate) project: Option<SavedProject>,
     /// The changes since the point that a user must agree to lose, in words.
     pub(crate) discards: Vec<String>,
-    /// Lesser ones, and what a copy lacks.
+    /// The lost changes that need no agreement, and what a copy lacks.
     pub(crate) remarks: Vec<String>,
 }
 
@@ -50,31 +51,55 @@ impl Contents {
         self.runs.iter().map(|run| run.plan.clone()).collect()
     }
 
+    /// Renames and isolates everything, so that it can run beside the original.
     fn make_copy(&mut self, copier: Copier<'_>) {
         for SavedRun { plan, .. } in &self.runs {
             if copier.is_test && reaches_its_host(&plan.spec.container) {
                 self.excuses.insert(copier.container_name(plan.name()), Excuse::Inconclusive);
             }
         }
+
         let Some(original) = &self.project else {
-            let siblings = self.runs.iter().map(|run| run.plan.name().to_owned()).collect();
-            for SavedRun { plan, .. } in &mut self.runs {
-                if copier.leaves_out(&plan.spec.container) {
-                    self.left_out.insert(plan.name().to_owned());
-                }
-                copier.plain_run(plan, &siblings);
-            }
+            self.copy_plain_runs(copier);
             return;
         };
         let copy = copier.project(original, &self.plans());
 
-        self.runs.iter_mut().zip(copy.runs).for_each(|(run, plan)| run.plan = plan);
-        self.volumes.values_mut().for_each(|name| *name = copier.resource_name(name));
+        for (run, plan) in self.runs.iter_mut().zip(copy.runs) {
+            run.plan = plan;
+        }
+        for name in self.volumes.values_mut() {
+            *name = copier.resource_name(name);
+        }
         self.project = Some(copy.project);
         self.left_out = copy.left_out;
         self.excuses.extend(copy.excuses);
     }
 
+    /// [`Self::make_copy`] for containers that belong to no project.
+    fn copy_plain_runs(&mut self, copier: Copier<'_>) {
+        let siblings = self.runs.iter().map(|run| run.plan.name().to_owned()).collect();
+        for SavedRun { plan, .. } in &mut self.runs {
+            if copier.leaves_out(&plan.spec.container) {
+                self.left_out.insert(plan.name().to_owned());
+            }
+            copier.plain_run(plan, &siblings);
+        }
+    }
+
+    /// Prepares a restore into the session that the point was taken of. `present`: its project, if
+    /// that is deployed.
+    fn return_to_original(&mut self, present: Option<&SavedProject>, name: &SessionId) {
+        let Some(project) = &mut self.project else { return };
+        // Users also stop a project only to take its point. So a service stays stopped only if it
+        // is stopped at present too.
+        project.stopped.retain(|service| present.is_some_and(|present| present.stopped.contains(service)));
+        if let Some(present) = present {
+            project.keep_routes_of(present, name);
+        }
+    }
+
+    /// Prepares a restore of the point's data into another project, `present`, which is deployed.
     fn give_to(&mut self, present: SavedProject, copier: Copier<'_>) -> Result<(), Failure> {
         let original = self.project.take().unwrap_or_default();
         let in_point = Vec::from_iter(self.volumes.keys().cloned());
@@ -82,8 +107,7 @@ impl Contents {
         let refresh =
             refresh.map_err(|why| Failure::lasting(format!("{why}; choose a new name for the copy")))?;
 
-        let unstarted = |plan| SavedRun { plan, image_content: None.into(), image_id: None, digest: None };
-        self.runs = refresh.runs.into_iter().map(unstarted).collect();
+        self.runs = refresh.runs.into_iter().map(SavedRun::without_container).collect();
         self.volumes = refresh.volumes;
         self.project = Some(refresh.project);
         Ok(())
@@ -91,7 +115,7 @@ impl Contents {
 }
 
 impl Points {
-    /// `name`: the session of the job.
+    /// What `task` makes of the point with this root, in the session `name`.
     pub(super) async fn contents(
         &self,
         root: &Root,
@@ -99,8 +123,10 @@ impl Points {
         name: &SessionId,
     ) -> Result<Contents, Failure> {
         let Payload { session: original, runs, .. } = Payload::of(root)?;
-        let volumes = root.data_volumes().iter().map(|it| (it.name.clone(), it.name.clone())).collect();
+        let volumes =
+            root.data_volumes().iter().map(|volume| (volume.name.clone(), volume.name.clone())).collect();
         let mut contents = Contents { runs, volumes, ..Contents::default() };
+        // Moves and failovers keep the present services.
         if !matches!(task, Task::Restore | Task::Copy | Task::Test) {
             return Ok(contents);
         }
@@ -109,16 +135,13 @@ impl Points {
             contents.project = project_in(root)?;
         }
         let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
-        contents.project.iter_mut().for_each(|project| project.secrets_revision = secrets_revision);
+        if let Some(project) = &mut contents.project {
+            project.secrets_revision = secrets_revision;
+        }
+
         let present = self.deployed(name).await?;
         if original == *name {
-            // Users also stop a project only to take its point.
-            let is_stopped =
-                |service: &String| present.as_ref().is_some_and(|it| it.stopped.contains(service));
-            contents.project.iter_mut().for_each(|project| project.stopped.retain(is_stopped));
-            if let Some((project, present)) = contents.project.as_mut().zip(present.as_ref()) {
-                project.keep_routes_of(present, name);
-            }
+            contents.return_to_original(present.as_ref(), name);
             return Ok(contents);
         }
 
@@ -139,6 +162,7 @@ impl Points {
         Ok(info.and_then(|info| SavedProject::of(&info.project, &Vec::from_iter(&info.runs))))
     }
 
+    /// What `task` would do with a point in the session `present`. Changes nothing.
     pub(crate) async fn preview(
         self: &Arc<Self>,
         point: &Point,
@@ -164,6 +188,7 @@ impl Points {
         {
             preview.remarks.extend(unrestored_caches(&application.lacks));
         }
+
         if payload.session == *name {
             preview.discards = payload.discards(present);
             if let Some(saved) = &contents.project {
@@ -183,11 +208,14 @@ impl Points {
         for service in &services {
             let will_start =
                 !project.stopped.contains(&service.name) && !project.completed.contains_key(&service.name);
-            if !will_start || !service.has_replicas() || !service.container.named_volumes().is_empty() {
+            let has_volumes = !service.container.named_volumes().is_empty();
+            if !will_start || !service.has_replicas() || has_volumes {
                 continue;
             }
+
             // A service with constraints may need another platform than this host's.
-            let images = (service.places == Default::default()).then_some(Sharing::Alone);
+            let has_constraints = service.places != Default::default();
+            let images = if has_constraints { None } else { Some(Sharing::Alone) };
             let provided = self.lifecycle.hosting.provide_for_a_restore(&service.container, images).await;
             provided.map_err(|error| Failure::from(error).at(&format!("service {}", service.name)))?;
         }
@@ -196,8 +224,10 @@ impl Points {
 }
 
 impl Preview {
-    /// Adds the differences between the services. [`Payload::discards`] has named the images of
-    /// those with volumes. The others need no `--force`, as in release 0.25.0.
+    /// Adds a remark for each present service that the restore changes or removes.
+    ///
+    /// The images of services with volumes are left out, since [`Payload::discards`] names them.
+    /// Only those need `--force`.
     fn compare(&mut self, saved: &SavedProject, present: &SavedProject) {
         let content = |service: &Service| content_of(std::slice::from_ref(service));
         for now in &present.services_with_stores() {
@@ -223,11 +253,12 @@ impl Preview {
     }
 }
 
+/// A container's image without its digest.
 fn tagged(container: &ContainerSpec) -> ImageReference {
     container.image.without_digest().unwrap_or_else(|| container.image.clone())
 }
 
-/// `None`: the point is of plain containers, or from before release 0.21.0.
+/// The project in a point. `None`: the point is of plain containers, or from before release 0.21.0.
 pub(super) fn project_in(root: &Root) -> Result<Option<SavedProject>, Failure> {
     let Some(Application { entry, .. }) = Application::of(root)? else { return Ok(None) };
     Ok(entry.project.and_then(|project| SavedProject::of(&project, &Vec::from_iter(&entry.runs))))

@@ -29,14 +29,16 @@ pub(crate) struct OneCopy {
     pub(crate) is_chosen: bool,
 }
 
-/// Whether a first point should wait: it would hold the deploy up, and lack the later services. But
-/// a deploy may fail slowly, hang or be repeated, while `runs` write.
+/// Whether a project's first point should wait for its deploy: the point would hold the deploy up,
+/// and lack the later services. The wait is limited, because a deploy may fail slowly, hang or be
+/// repeated while `runs` write.
 pub(super) fn awaits_deploy(project: &Project, runs: &[&Kept], now: LogTime) -> bool {
-    let starts = runs.iter().flat_map(|run| &run.copies).filter_map(|copy| match copy.state {
-        CopyState::Up { since, .. } => Some(since),
-        _ => None,
+    let is_recent = |since: LogTime| now.0 < since.0 + DEPLOY_WAIT_MS;
+    let has_run_for_long = runs.iter().flat_map(|run| &run.copies).any(|copy| match copy.state {
+        CopyState::Up { since, .. } => !is_recent(since),
+        _ => false,
     });
-    project.phase.is_rolling() && starts.chain([project.began]).all(|since| now.0 < since.0 + DEPLOY_WAIT_MS)
+    project.phase.is_rolling() && is_recent(project.began) && !has_run_for_long
 }
 
 impl Points {
@@ -44,7 +46,8 @@ impl Points {
         self.core.group.with_state(|state| state.default_backups)
     }
 
-    /// What lets a session follow the fleet's default, or keeps its default points within budget.
+    /// The next change that the fleet's default backups need for a session: to turn them on or
+    /// off, or to remove the oldest point because they take too much of a disk.
     pub(super) fn tend_default(
         &self,
         session: &Session,
@@ -55,17 +58,24 @@ impl Points {
         if !self.has_default_backups() {
             return session.has_only_default().then_some(SessionChange::FollowDefault { is_on: false });
         }
-        let is_settled = project.is_some_and(|it| !it.is_test() && !awaits_deploy(it, runs, now));
-        if is_settled && !runs.is_empty() && session.job.is_none() && session.is_open_to_default() {
+
+        let is_deployed =
+            project.is_some_and(|project| !project.is_test() && !awaits_deploy(project, runs, now));
+        let has_volumes = !runs.is_empty();
+        if is_deployed && has_volumes && session.job.is_none() && session.is_open_to_default() {
             return Some(SessionChange::FollowDefault { is_on: true });
         }
 
+        let is_busy = session.job.is_some() || session.backup.task.is_some();
+        if is_busy {
+            return None;
+        }
         let free_bytes = |node| {
             let load = self.core.loads.of(node)?.load;
-            (load.disk_bytes > 0).then_some(load.disk_free_bytes)
+            let is_disk_known = load.disk_bytes > 0;
+            is_disk_known.then_some(load.disk_free_bytes)
         };
-        let is_idle = session.job.is_none() && session.backup.task.is_none();
-        let oldest = session.point_over_budget(free_bytes).filter(|_| is_idle)?;
+        let oldest = session.point_over_budget(free_bytes)?;
         Some(SessionChange::Points { points: vec![oldest.id], change: PointChange::Remove })
     }
 
@@ -76,21 +86,21 @@ impl Points {
         let others = Vec::from_iter(fleet.iter().map(|host| host.node).filter(|node| Some(*node) != home));
         let runs = Vec::from_iter(info.runs.iter().map(RunPlan::of));
         let subject = Subject { session: &info.session, project, runs: &runs };
-        !comeback(subject, Destination::OneOf { homes: &others, fleet: &fleet })
-            .homes(Waiver::None)
-            .is_empty()
+
+        let homes =
+            comeback(subject, Destination::OneOf { homes: &others, fleet: &fleet }).homes(Waiver::None);
+        !homes.is_empty()
     }
 
     /// The sessions of all groups whose data has only one copy.
     pub(crate) async fn one_copies(self: &Arc<Self>) -> Vec<OneCopy> {
-        let groups = self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>());
-        let mut all = self.one_copies_of(&groups.unwrap_or_default());
+        let mut all = self.one_copies_of(&self.all_groups());
         all.extend(self.ask_far_groups(FormatLevel::V0_29, |groups| Call::OneCopies { groups }).await);
         all.sort_by(|a, b| a.session.cmp(&b.session));
         all
     }
 
-    /// According to this node's replicas of these groups.
+    /// The sessions whose data has only one copy, according to this node's replicas of `groups`.
     pub(super) fn one_copies_of(&self, groups: &[GroupId]) -> Vec<OneCopy> {
         let mut all = Vec::new();
         for replica in groups.iter().filter_map(|group| self.router.serving_replica(*group)) {
@@ -105,30 +115,34 @@ impl Points {
         all
     }
 
+    /// `None`: all of the session's data has a second copy, or needs none.
     fn one_copy(&self, name: &SessionId, state: &PartitionState) -> Option<OneCopy> {
         let unrecorded = Session::named(name.clone());
         let session = state.sessions().get(name).unwrap_or(&unrecorded);
         let project = state.projects().get(name).filter(|project| !project.services.is_empty());
         let runs = Vec::from_iter(state.operations().stateful(name));
+
         let is_temporary = session.ttl_ms.is_some() && session.policy.is_none();
-        // The loss of a host is a problem of its own.
-        let is_at_work = |home: NodeId| self.responds(home);
         let home = common_home(&runs).or_else(|| project?.home);
-        if is_temporary || !home.is_none_or(is_at_work) {
+        // The loss of a host is reported as a problem of its own.
+        if is_temporary || home.is_some_and(|home: NodeId| !self.responds(home)) {
             return None;
         }
 
         let is_saved = |home| session.has_copy_beside(home, |node| self.is_member(node));
         let lacks_points = !runs.is_empty() && !common_home(&runs).is_some_and(is_saved);
+
         let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
         let lacks = comeback(Subject { session, project, runs: &plans }, Destination::NewFleet).lacks;
-        let has_data_outside = lacks.iter().any(|lack| {
+        let has_data_outside_points = lacks.iter().any(|lack| {
             matches!(
                 lack.kind,
                 LackKind::UnsavedPaths(_) | LackKind::IdleData(_) | LackKind::ForeignVolumes(_)
             )
         });
-        (lacks_points || has_data_outside)
-            .then(|| OneCopy { session: name.to_string(), is_chosen: session.has_declined_backups() })
+        if !lacks_points && !has_data_outside_points {
+            return None;
+        }
+        Some(OneCopy { session: name.to_string(), is_chosen: session.has_declined_backups() })
     }
 }

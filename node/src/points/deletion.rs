@@ -3,6 +3,7 @@
 //! Nothing is noted for later, and each volume waits for a fresh look at the project's record. So a
 //! request that arrives late cannot hit a newer project of the same name.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,25 @@ pub(crate) enum Fate {
     Kept { location: String, why: String },
 }
 
+impl Deletion {
+    /// Why a volume with these labels is somebody else's. `None`: it is the project's.
+    fn foreign_owner(&self, labels: &BTreeMap<String, String>) -> Option<String> {
+        // The gateway labels what a user's own Compose creates with that user's session. So one
+        // label that names the project is enough.
+        let owner_labels = [SESSION_LABEL, PROJECT_LABEL, COMPOSE_PROJECT_LABEL];
+        let owners = Vec::from_iter(owner_labels.iter().filter_map(|label| labels.get(*label)));
+        if owners.iter().any(|owner| *owner == self.project.as_str()) {
+            return None;
+        }
+
+        match owners.last() {
+            Some(other) => Some(format!("it was created for {other}")),
+            None if self.has_common_name => Some(format!("it was not created for {}", self.project)),
+            None => None,
+        }
+    }
+}
+
 impl Points {
     pub(crate) async fn delete_at(
         self: &Arc<Self>,
@@ -49,7 +69,7 @@ impl Points {
         self.ask(node, Call::Delete(deletion)).await
     }
 
-    /// Fails unless the project is still down after the removal of this time.
+    /// Fails unless the project has stayed down since the `down` at the time `removed`.
     pub(super) async fn check_still_down(&self, name: &SessionId, removed: LogTime) -> Result<(), Failure> {
         match self.router.project(name).await? {
             Some(info) if info.project.is_down() && info.project.began == removed && !info.has_job => Ok(()),
@@ -57,14 +77,15 @@ impl Points {
         }
     }
 
-    /// Of the user's own folder, it removes only the node's link.
+    /// Removes a volume as soon as no container uses it. Of a user's own folder, it removes only
+    /// the node's link.
     async fn remove_once_free(
         &self,
         name: &SessionId,
         removed: LogTime,
         volume: &str,
     ) -> Result<(), Failure> {
-        let (host, _) = self.host()?;
+        let host = self.volume_host()?;
         let began = Instant::now();
         loop {
             self.check_still_down(name, removed).await?;
@@ -79,44 +100,39 @@ impl Points {
         }
     }
 
+    /// Deletes a volume of this host, unless somebody else owns or uses it.
     pub(super) async fn delete_here(&self, deletion: Deletion) -> Result<Fate, Failure> {
-        let Deletion { project, removed, volume, has_common_name } = deletion;
+        let Deletion { project, volume, .. } = &deletion;
         let hosting = &self.lifecycle.hosting;
+
         let mut location = volume.clone();
-        let mut is_link = false;
-        let mut objection = None;
-        if volume_folder(&volume).is_some() {
-            let found = hosting.locate(&volume).await?;
+        let mut is_users_folder = false;
+        if volume_folder(volume).is_some() {
+            let found = hosting.locate(volume).await?;
             if found.state == FolderState::Missing {
                 return Ok(Fate::Missing);
             }
-            is_link = found.state == FolderState::InPlace;
+            is_users_folder = found.state == FolderState::InPlace;
             location = found.path;
         } else {
-            let Some(found) = hosting.volume(&volume).await? else { return Ok(Fate::Missing) };
-            let labels = [SESSION_LABEL, PROJECT_LABEL, COMPOSE_PROJECT_LABEL];
-            let owners = Vec::from_iter(labels.iter().filter_map(|label| found.labels.get(*label)));
-            // The gateway labels what a user's own Compose creates with that user's session.
-            if !owners.iter().any(|owner| *owner == project.as_str()) {
-                objection = match owners.last() {
-                    Some(other) => Some(format!("it was created for {other}")),
-                    None => has_common_name.then(|| format!("it was not created for {project}")),
-                };
+            let Some(found) = hosting.volume(volume).await? else { return Ok(Fate::Missing) };
+            if let Some(why) = deletion.foreign_owner(&found.labels) {
+                return Ok(Fate::Kept { location, why });
             }
         }
-        if objection.is_none() {
-            let others = hosting.other_users(project.as_str(), &location).await?;
-            objection = others.first().map(|user| format!("the container {} uses it", user.name));
+
+        let other_users = hosting.other_users(project.as_str(), &location).await?;
+        if other_users.is_empty()
+            && let Some(removed) = deletion.removed
+        {
+            self.remove_once_free(project, removed, volume).await?;
         }
 
-        if let Some(removed) = removed.filter(|_| objection.is_none()) {
-            self.remove_once_free(&project, removed, &volume).await?;
+        if is_users_folder {
+            return Ok(Fate::Kept { location, why: "it is your own".to_owned() });
         }
-        if is_link {
-            objection = Some("it is your own".to_owned());
-        }
-        Ok(match objection {
-            Some(why) => Fate::Kept { location, why },
+        Ok(match other_users.first() {
+            Some(user) => Fate::Kept { location, why: format!("the container {} uses it", user.name) },
             None => Fate::Deleted { location },
         })
     }

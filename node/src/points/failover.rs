@@ -21,12 +21,7 @@ use super::uncovered::in_words;
 /// How often the target looks at the lease if the control state does not change.
 const LEASE_POLL: Duration = Duration::from_secs(1);
 
-/// Whether a job is an automatic failover that reads packs and writes volumes.
-pub(super) fn is_copying(job: &DataJob) -> bool {
-    matches!((&job.task, job.step), (Task::AutoFailover { .. }, Step::Validate | Step::Fill))
-}
-
-/// What this node knows around one session.
+/// Gives the model's failover rules what this node knows of leases and of other nodes.
 pub(super) struct NodeFailoverView<'a> {
     points: &'a Points,
     project: Option<&'a Project>,
@@ -38,13 +33,14 @@ impl Points {
         NodeFailoverView { points: self, project }
     }
 
-    /// The epoch with which a session is armed at `home`, and what this node knows of it.
+    /// The epoch of the lease under which `home` runs a session, and the state of that epoch as
+    /// this node knows it. `None`: the session is not armed for automatic failover there.
     pub(crate) fn lease_of(&self, session: &Session, home: NodeId) -> Option<(u64, LeaseState)> {
         let epoch = session.epoch_at(home)?;
         Some((epoch, self.failover_view(None).lease(home, epoch)))
     }
 
-    /// See [`Leases::can_fail_over`](crate::containers::leases::Leases::can_fail_over).
+    /// Whether the fleet has enough hosts and replicas for automatic failover.
     pub(crate) fn can_fail_over(&self) -> bool {
         self.leases.can_fail_over()
     }
@@ -87,46 +83,70 @@ impl FailoverView for NodeFailoverView<'_> {
 }
 
 impl Attempt {
-    /// The home may have confirmed its lease once more, and have written for longer than expected.
+    /// Checks `--max-loss` again just before the switch. The home may have confirmed its lease once
+    /// more since the job began, and have written for longer than expected.
     fn check_loss(&self, info: SessionInfo, home: NodeId) -> Result<(), Failure> {
         let SessionInfo { session, now, .. } = info;
-        let (Some(auto), true) = (&session.failover, *self.job.is_bounded) else { return Ok(()) };
+        let Some(failover) = &session.failover else { return Ok(()) };
+        // `--max-loss` does not apply once an operator has asked for the failover.
+        if !*self.job.is_bounded {
+            return Ok(());
+        }
+
         let point = self.source_point()?;
         let last_write = self.points.latest_write(&session, home, point, now);
-        if auto.would_lose_too_much(point.taken, last_write) && !session.is_wholly_saved() {
-            return Err(Failure::lasting(format!("more than {} would be lost", in_words(auto.max_loss_ms))));
+        if failover.would_lose_too_much(point.taken, last_write) && !session.is_wholly_saved() {
+            return Err(Failure::lasting(format!(
+                "more than {} would be lost",
+                in_words(failover.max_loss_ms)
+            )));
         }
         Ok(())
     }
 
-    /// The job ends meanwhile if the home confirms its lease.
+    /// Waits until the old home's containers have certainly stopped, and the session's wait is
+    /// over. If the home confirms its lease meanwhile, the job ends, and that cancels this step.
     pub(super) async fn until_fenced(&self) -> Result<Report, Failure> {
         let (Task::AutoFailover { epoch }, Some(home)) = (&self.job.task, self.job.home) else {
             return Err(Failure::lasting("the job has no lease to wait for"));
         };
         let from = self.points.name(home);
         self.progress.begin(format!("waiting for {from} to return"), 0);
-        let group = &self.points.core.group;
+
+        let control = &self.points.core.group;
         loop {
-            let seen = group.version();
+            let seen = control.version();
             let mut pause = LEASE_POLL;
-            if is_idle_epoch(*epoch) || self.points.leases.state_of(home, *epoch) == LeaseState::Closed {
+            // No container runs in an idle epoch.
+            let has_stopped =
+                is_idle_epoch(*epoch) || self.points.leases.state_of(home, *epoch) == LeaseState::Closed;
+            if has_stopped {
                 // An operator may have changed the wait, or ended it.
-                let info = self.reread(false).await?;
-                let term = self.points.leases.term_of(&info.session, home);
-                let wait_ms = if *self.job.is_bounded { term.wait_ms } else { term.stop_ms() };
-                let is_current = info.session.epoch_at(home) == Some(*epoch);
-                match self.points.leases.rest_of_wait(home, *epoch, wait_ms).filter(|_| is_current) {
+                let info = self.reread().await?;
+                match self.rest_of_wait(&info.session, home, *epoch) {
                     Some(Duration::ZERO) => {
                         self.check_loss(info, home)?;
                         let session = &self.info.session.name;
                         tracing::warn!(%session, from, "taking over a session, since its containers have stopped");
                         return Ok(Report::Done);
                     }
-                    rest => pause = pause.min(rest.unwrap_or(LEASE_POLL)),
+                    Some(rest) => pause = pause.min(rest),
+                    None => {}
                 }
             }
-            let _ = Runtime::timeout(pause, group.changed(seen)).await;
+            let _ = Runtime::timeout(pause, control.changed(seen)).await;
         }
+    }
+
+    /// How long the switch must still wait. `None`: the lease is not closed yet, or the home has
+    /// armed the session with another epoch.
+    fn rest_of_wait(&self, session: &Session, home: NodeId, epoch: u64) -> Option<Duration> {
+        let term = self.points.leases.term_of(session, home);
+        // A failover that an operator has asked for waits only until the containers have stopped.
+        let wait_ms = if *self.job.is_bounded { term.wait_ms } else { term.stop_ms() };
+        let rest = self.points.leases.rest_of_wait(home, epoch, wait_ms)?;
+
+        let is_current_epoch = session.epoch_at(home) == Some(epoch);
+        is_current_epoch.then_some(rest)
     }
 }

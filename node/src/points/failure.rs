@@ -10,7 +10,7 @@ use crate::docker::EngineError;
 use crate::fleet::ring::PartitionRouterError;
 use crate::ports::VolumeError;
 
-/// See the module's docs.
+/// An error for the operator, and whether it is worth a retry.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 #[error("{text}")]
 pub(crate) struct Failure {
@@ -20,23 +20,29 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    pub(super) fn passing(text: impl ToString) -> Self {
+    /// A failure that another attempt may not have.
+    pub(super) fn transient(text: impl ToString) -> Self {
         Self { text: text.to_string(), may_pass: true }
     }
 
+    /// A failure that every attempt would have.
     pub(crate) fn lasting(text: impl ToString) -> Self {
         Self { text: text.to_string(), may_pass: false }
     }
 
-    /// Puts the name of a node in front.
-    pub(super) fn at(self, node: &str) -> Self {
-        Self { text: format!("{node}: {}", self.text), ..self }
+    pub(super) fn no_engine() -> Self {
+        Self::lasting("the node runs without a Docker engine")
+    }
+
+    /// Puts the name of a node, a service or a file in front of the text.
+    pub(super) fn at(self, place: &str) -> Self {
+        Self { text: format!("{place}: {}", self.text), ..self }
     }
 }
 
 impl From<PartitionRouterError> for Failure {
     fn from(error: PartitionRouterError) -> Self {
-        Self::passing(error)
+        Self::transient(error)
     }
 }
 
@@ -57,14 +63,14 @@ impl From<VolumeError> for Failure {
         match error {
             VolumeError::Engine(error) => error.into(),
             VolumeError::NotCovered { .. } | VolumeError::NoGuard => Self::lasting(error),
-            _ => Self::passing(error),
+            _ => Self::transient(error),
         }
     }
 }
 
 impl From<LeaseError> for Failure {
     fn from(error: LeaseError) -> Self {
-        Self::passing(error)
+        Self::transient(error)
     }
 }
 
@@ -78,20 +84,17 @@ impl From<PointError> for Failure {
 
 impl From<BlobError> for Failure {
     fn from(error: BlobError) -> Self {
-        match error.is_want_of_room() {
-            true => Self::passing("no free space"),
-            false => Self::passing(error),
-        }
+        if error.is_want_of_room() { Self::transient("no free space") } else { Self::transient(error) }
     }
 }
 
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
-        Self::passing(error)
+        Self::transient(error)
     }
 }
 
-/// Runs work that blocks.
+/// Runs work that blocks on another thread.
 pub(super) async fn blocking<T: Send + 'static, E: Into<Failure> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, Failure> {

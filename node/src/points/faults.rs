@@ -13,31 +13,33 @@ use super::uncovered::Gap;
 use crate::telemetry::faults::FaultKind;
 
 impl Points {
-    /// Call it every second.
+    /// Reports or clears each fault that a session can have. Call it every second.
     pub(super) fn note_faults(&self, session: &Session, state: &PartitionState, now: LogTime) {
         let runs = Vec::from_iter(state.operations().stateful(&session.name));
         let unguarded = self.unguarded_home(session, &runs, now).map(|home| self.guard_gap(session, home));
         self.note_gap(FaultKind::Unguarded, session, unguarded);
 
         // The backups of a project that is down can no longer be completed.
-        let is_deployed = state.projects().get(&session.name).is_some_and(|it| !it.services.is_empty());
+        let is_deployed =
+            state.projects().get(&session.name).is_some_and(|project| !project.services.is_empty());
         if is_deployed || !runs.is_empty() {
             self.note_gap(FaultKind::PointLacksCache, session, missing_cache_gap(session));
             self.note_copy(session, is_deployed);
         }
     }
 
+    /// The faults of the session's copy in its target.
     fn note_copy(&self, session: &Session, is_project: bool) {
         let target = self.target_of(session, is_project);
         let copy = target.and_then(|(name, record)| session.backup.copy_in(&name, record.writer));
-        self.note_gap(
-            FaultKind::IncompleteCopy,
-            session,
-            copy.and_then(|it| incomplete_copy_gap(session, it)),
-        );
-        self.note_gap(FaultKind::DamagedCopies, session, copy.and_then(|it| damaged_copies_gap(session, it)));
+
+        let incomplete = copy.and_then(|copy| incomplete_copy_gap(session, copy));
+        self.note_gap(FaultKind::IncompleteCopy, session, incomplete);
+        let damaged = copy.and_then(|copy| damaged_copies_gap(session, copy));
+        self.note_gap(FaultKind::DamagedCopies, session, damaged);
     }
 
+    /// Reports a gap as a fault, or clears the fault if there is no gap.
     fn note_gap(&self, kind: FaultKind, session: &Session, gap: Option<Gap>) {
         let name = session.name.as_str();
         match gap {
@@ -48,8 +50,8 @@ impl Points {
         }
     }
 
-    /// The home that should have armed the session, and has not. While no failover could happen,
-    /// the home suspends it on purpose.
+    /// The home that should have armed the session for automatic failover, and has not. While no
+    /// failover could happen, the home leaves the session unarmed on purpose.
     fn unguarded_home(&self, session: &Session, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
         session.failover.as_ref()?;
         let home = common_home(runs)?;

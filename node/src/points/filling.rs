@@ -12,27 +12,43 @@ use super::source::Source;
 /// Batches that are fetched, decrypted and written at the same time.
 const BATCHES_AT_ONCE: usize = 3;
 
+/// A volume, and the files that it is to get.
+pub(super) struct VolumeFill<'a> {
+    /// The volume's name in reports of progress.
+    pub(super) name: &'a str,
+    pub(super) files: Arc<dyn VolumeFiles>,
+    /// Another volume on this node that may have many of the chunks.
+    pub(super) former: Option<Arc<dyn VolumeFiles>>,
+    /// What the volume has so far. Only the differences are written.
+    pub(super) present: Tree,
+    pub(super) wanted: Tree,
+}
+
 fn bytes_of(pieces: &[Piece]) -> u64 {
     pieces.iter().map(|piece| u64::from(piece.extent.chunk.len)).sum()
 }
 
-/// `former`: a volume on this node that may have many of the chunks.
+/// Fills a volume with chunks from `source`, syncs it, and checks what has reached the disk.
 pub(super) async fn fill_volume(
-    (source, progress): (&Source, &Progress),
-    name: &str,
-    (files, former): (Arc<dyn VolumeFiles>, Option<Arc<dyn VolumeFiles>>),
-    (present, tree): (Tree, Tree),
+    source: &Source,
+    progress: &Progress,
+    fill: VolumeFill<'_>,
 ) -> Result<(), Failure> {
+    let VolumeFill { name, files, former, present, wanted } = fill;
     progress.begin(format!("creating the files of {name}"), 0);
     let keys = source.keys.clone();
-    let filler = Arc::new(blocking(move || Filler::new(keys, files, &present, tree)).await?);
+    let filler = Arc::new(blocking(move || Filler::new(keys, files, &present, wanted)).await?);
     let batches = filler.batches();
     let total_bytes = batches.iter().map(|batch| bytes_of(batch)).sum();
+
     progress.begin(format!("writing {name}"), total_bytes);
     let write = |mut batch: Vec<Piece>| {
-        let (filler, former, bytes) = (Arc::clone(&filler), former.clone(), bytes_of(&batch));
+        let filler = Arc::clone(&filler);
+        let former = former.clone();
+        let bytes = bytes_of(&batch);
         async move {
             if let Some(former) = former {
+                // Only the pieces that the former volume lacks stay in the batch.
                 let filler = Arc::clone(&filler);
                 batch = blocking(move || filler.copy_from(&*former, &batch)).await?;
             }
@@ -43,9 +59,11 @@ pub(super) async fn fill_volume(
         }
     };
     stream::iter(batches.clone()).map(write).buffer_unordered(BATCHES_AT_ONCE).try_collect::<()>().await?;
+
     progress.begin(format!("syncing {name}"), 0);
     let finishing = Arc::clone(&filler);
     blocking(move || finishing.finish()).await?;
+
     progress.begin(format!("reading {name} back from the disk"), total_bytes);
     let verify = |batch: Vec<Piece>| {
         let filler = Arc::clone(&filler);

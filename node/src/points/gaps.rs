@@ -1,4 +1,5 @@
-//! What is not protected by recovery points, in words for `longshore status`.
+//! Finds *gaps*: the ways in which recovery points fail to protect a session's data, in words for
+//! `longshore status`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,31 +12,153 @@ use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::control::LeaseState;
 use longshore_model::messages::host_loss::{self, DOES_NOT_RESPOND, FailoverCommand};
 use longshore_model::operations::{Kept, SessionId};
-use longshore_model::sessions::PointReason;
-use longshore_model::sessions::SessionInfo;
+use longshore_model::partition::PartitionState;
 use longshore_model::sessions::{
-    Consistency, FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Point, Session, Stays, Step, Task,
+    Consistency, FAILOVERS_MAX, FAILOVERS_WITHIN_MS, Point, PointReason, Session, SessionError, SessionInfo,
+    Stays, Step, Task,
 };
 
 use super::Points;
 use super::calls::Call;
+use super::last_points::lacking_data;
 use super::offsite::CopyFact;
 pub(crate) use super::uncovered::Gap;
-use super::uncovered::in_words;
+use super::uncovered::{StateVersions, in_words};
 
 /// How long `status` waits for other nodes.
 const ASK_TIMEOUT: Duration = Duration::from_millis(300);
 /// A failover that is due within this time needs no operator.
 const HASTENED_WITHIN_MS: u64 = 15_000;
-/// Most gaps that a node tells.
+/// Most gaps that a node reports.
 const GAPS_MAX: usize = 1_000;
+const MIB: u64 = 1 << 20;
 
 pub(super) fn mib(bytes: u64) -> String {
-    format!("{} MiB", bytes.div_ceil(1 << 20))
+    format!("{} MiB", bytes.div_ceil(MIB))
+}
+
+/// A session with volumes, whose protection is being examined.
+struct Examined<'a> {
+    name: &'a SessionId,
+    /// `None`: its runs have no record of a session yet.
+    session: Option<&'a Session>,
+    /// Those with volumes. There is at least one.
+    runs: &'a [&'a Kept],
+    /// The node of the first run.
+    home: NodeId,
+    now: LogTime,
+    /// Of its newest point.
+    age_ms: Option<u64>,
+}
+
+impl Examined<'_> {
+    /// The age of its newest point, as a clause.
+    fn freshness(&self) -> String {
+        match self.age_ms {
+            Some(age_ms) => format!("the newest recovery point is {} old", in_words(age_ms)),
+            None => "there is no recovery point".to_owned(),
+        }
+    }
+
+    /// A command that takes the session's name, such as `point create`.
+    fn command(&self, words: &str) -> String {
+        format!("longshore {words} {}", self.name)
+    }
+
+    /// Whether a job is at work on another node than the home.
+    fn is_failing_over(&self) -> bool {
+        let job = self.session.and_then(|session| session.job.as_ref());
+        job.is_some_and(|job| job.node() != self.home)
+    }
+}
+
+/// A [`Gap`] that does not name its session and containers yet.
+struct Finding {
+    what: String,
+    hint: String,
+    is_failure: bool,
+}
+
+impl Finding {
+    fn warning(what: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { what: what.into(), hint: hint.into(), is_failure: false }
+    }
+
+    fn failure(what: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { what: what.into(), hint: hint.into(), is_failure: true }
+    }
+}
+
+/// The last scheduled point has failed, or the newest one is older than two intervals.
+fn late_point(examined: &Examined<'_>, session: &Session) -> Option<Finding> {
+    let every_ms = session.policy?.every_ms;
+    let is_scattered =
+        examined.runs.iter().any(|run| run.copies.len() > 1 || run.copies[0].node != examined.home);
+    let error = if is_scattered {
+        Some(SessionError::Scattered.to_string())
+    } else {
+        session.last_attempt.as_ref().and_then(|attempt| attempt.error.clone())
+    };
+    let unsaved_ms = examined.age_ms.unwrap_or(examined.now.0.saturating_sub(session.changed.0));
+    if error.is_none() && unsaved_ms <= 2 * every_ms {
+        return None;
+    }
+
+    let why = error.map_or_else(String::new, |error| format!(": {error}"));
+    let what = format!("{} (policy: {}){why}", examined.freshness(), in_words(every_ms));
+    // A point by hand would not keep the limits of the default.
+    let words = if session.has_default_schedule() { "project inspect" } else { "point create" };
+    Some(Finding::failure(what, examined.command(words)))
+}
+
+fn damaged_points(examined: &Examined<'_>, session: &Session) -> Option<Finding> {
+    let damaged = session.points.iter().filter(|point| point.is_damaged).count();
+    if damaged == 0 {
+        return None;
+    }
+    Some(Finding {
+        what: format!("{damaged} of {} recovery points are damaged", session.points.len()),
+        hint: examined.command("point ls"),
+        is_failure: session.newest().is_none(),
+    })
+}
+
+fn unsaved_volume(examined: &Examined<'_>, session: &Session) -> Option<Finding> {
+    let volume = session.uncovered(session.newest()?, examined.runs)?;
+    let what = format!("no recovery point has the volume {volume} yet");
+    Some(Finding::failure(what, examined.command("point create")))
+}
+
+/// A point is far smaller than the one before it, so the volumes may have been emptied.
+fn shrunken_point(session: &Session) -> Option<Finding> {
+    let (before, after) = session.shrinkage()?;
+    let size = |bytes| if bytes < MIB { format!("{bytes} bytes") } else { mib(bytes) };
+    let what = format!(
+        "the recovery point {} has {}, and the next only {}, so it is kept; restore it, or else release it",
+        before.id,
+        size(before.bytes),
+        size(after.bytes)
+    );
+    Some(Finding::warning(what, format!("longshore point pin --off {}", before.id)))
+}
+
+/// Cloning slows down as files fragment, until it no longer fits into the pause.
+fn slow_clones(examined: &Examined<'_>, session: &Session, newest: &Point) -> Option<Finding> {
+    let clones = session.policy?.consistency == Consistency::Clone;
+    let took_half_the_limit = u64::from(newest.paused_ms) * 2 > session.backup.settings.pause_ms;
+    if !clones || !took_half_the_limit {
+        return None;
+    }
+    let what = format!(
+        "cloning its files took {} ms, over half of the longest pause; defragment them, with xfs_fsr or \
+         `btrfs filesystem defragment`",
+        newest.paused_ms
+    );
+    Some(Finding::warning(what, examined.command("point create")))
 }
 
 impl Points {
-    /// The gap of a session that has these stateful runs, if any.
+    /// The most urgent gap of a session, if it has any. `runs`: its runs with volumes.
     pub(crate) fn gap(
         &self,
         name: &SessionId,
@@ -44,132 +167,161 @@ impl Points {
         now: LogTime,
     ) -> Option<Gap> {
         let home = runs.first()?.copies[0].node;
-        let names: Vec<String> = runs.iter().map(|run| run.spec.container_name(run.run, 0)).collect();
+        let age_ms = session.and_then(|session| {
+            let newest = session.newest()?;
+            Some(self.age_ms(session, newest.taken, newest.unix_ms, now))
+        });
+        let finding = self.most_urgent(&Examined { name, session, runs, home, now, age_ms })?;
+
+        let containers = Vec::from_iter(runs.iter().map(|run| run.spec.container_name(run.run, 0)));
         // `status` fails only for protection that a user has asked for.
         let is_asked_for = !session.is_some_and(Session::has_only_default);
-        let gap = |what: String, hint: String, is_failure: bool| {
-            Some(Gap {
-                session: name.to_string(),
-                what: host_loss::about_containers(&names, &what),
-                hint,
-                is_failure: is_failure && is_asked_for,
-            })
-        };
-        let newest = session.and_then(Session::newest);
-        let age_ms = session.zip(newest).map(|(session, it)| self.age_ms(session, it.taken, it.unix_ms, now));
-        let state = age_ms.map_or("there is no recovery point".to_owned(), |ms| {
-            format!("the newest recovery point is {} old", in_words(ms))
-        });
-        let policy = session.and_then(|session| session.policy);
-        let is_failing_over =
-            session.is_some_and(|session| session.job.as_ref().is_some_and(|job| job.node() != home));
-        if let Some(job) = session.and_then(|session| session.job.as_ref())
-            && matches!(job.task, Task::AutoFailover { .. })
-            && job.target != home
-        {
-            let from = self.name(home);
-            let to = self.name(job.target);
-            let wait_ms = session.map_or(0, |session| self.leases.term_of(session, home).wait_ms);
-            let silent_ms = self.presence.silent_for(home).map_or(wait_ms, |time| time.as_millis() as u64);
-            if silent_ms + HASTENED_WITHIN_MS < wait_ms && *job.is_bounded && job.step == Step::Fence {
-                let wait = in_words(wait_ms);
-                let state = format!("{state}; it fails over to {to} after {wait} of silence");
-                let what = host_loss::host_is_away(&from, DOES_NOT_RESPOND, &state);
-                return gap(what, FailoverCommand::new(name).to_string(), false);
-            }
-            let what = format!("it is failing over from {from} to {to}, and {state}");
-            return gap(what, format!("longshore project inspect {name}"), false);
+        Some(Gap {
+            session: name.to_string(),
+            what: host_loss::about_containers(&containers, &finding.what),
+            hint: finding.hint,
+            is_failure: finding.is_failure && is_asked_for,
+        })
+    }
+
+    fn most_urgent(&self, examined: &Examined<'_>) -> Option<Finding> {
+        if let Some(finding) = self.running_failover(examined) {
+            return Some(finding);
         }
-        let lease = session.and_then(|session| self.lease_of(session, home));
-        let has_given_up = lease.is_some_and(|(_, state)| state == LeaseState::Closed);
-        let is_lost = (has_given_up || !self.responds(home)) && !is_failing_over;
+
+        let lease = examined.session.and_then(|session| self.lease_of(session, examined.home));
+        let is_lease_closed = lease.is_some_and(|(_, state)| state == LeaseState::Closed);
+        let is_lost = (is_lease_closed || !self.responds(examined.home)) && !examined.is_failing_over();
         longshore_core::mutant!("advise-a-point-of-a-dead-host" => if is_lost {
-            return gap(state, format!("longshore point create {name}"), true);
+            return Some(Finding::failure(examined.freshness(), examined.command("point create")));
         });
         if is_lost {
-            let (what, hint) = self.loss_of(home, state, session, (runs, now));
-            return gap(what, hint, policy.is_some());
+            return Some(self.lost_home(examined));
         }
-        let gap = |what, hint, is_failure| match self.router.lacks_quorum_for(name) {
-            true => gap(what, "longshore recover plan".to_owned(), is_failure),
-            false => gap(what, hint, is_failure),
+
+        let mut finding = match examined.session {
+            Some(session) if session.policy.is_some() => self.flaw_of_points(examined, session)?,
+            _ => self.missing_schedule(examined)?,
         };
-        let Some((session, policy)) = session.zip(policy) else {
-            let hint = format!("longshore project set {name} --points every=15m,keep=24h");
-            let is_project = runs.iter().any(|run| run.service().is_some());
-            return gap(format!("{state}, and {}", self.why_no_schedule(session, is_project)), hint, false)
-                .filter(|_| session.is_none_or(|s| s.ttl_ms.is_none()));
+        // Without a quorum, the session's group would refuse the usual remedy.
+        if self.router.lacks_quorum_for(examined.name) {
+            finding.hint = "longshore recover plan".to_owned();
+        }
+        Some(finding)
+    }
+
+    /// An automatic failover has begun, and has not switched yet.
+    fn running_failover(&self, examined: &Examined<'_>) -> Option<Finding> {
+        let home = examined.home;
+        let session = examined.session?;
+        let job = session.job.as_ref()?;
+        if !matches!(job.task, Task::AutoFailover { .. }) || job.target == home {
+            return None;
+        }
+        let from = self.name(home);
+        let to = self.name(job.target);
+        let freshness = examined.freshness();
+
+        let wait_ms = self.leases.term_of(session, home).wait_ms;
+        let silent_ms = self.presence.silent_for(home).map_or(wait_ms, |time| time.as_millis() as u64);
+        let is_waiting = *job.is_bounded && job.step == Step::Fence;
+        if is_waiting && silent_ms + HASTENED_WITHIN_MS < wait_ms {
+            let wait = in_words(wait_ms);
+            let outlook = format!("{freshness}; it fails over to {to} after {wait} of silence");
+            let what = host_loss::host_is_away(&from, DOES_NOT_RESPOND, &outlook);
+            return Some(Finding::warning(what, FailoverCommand::new(examined.name).to_string()));
+        }
+
+        let what = format!("it is failing over from {from} to {to}, and {freshness}");
+        Some(Finding::warning(what, examined.command("project inspect")))
+    }
+
+    /// `None`: the session is temporary, and so needs no schedule.
+    fn missing_schedule(&self, examined: &Examined<'_>) -> Option<Finding> {
+        if examined.session.is_some_and(|session| session.ttl_ms.is_some()) {
+            return None;
+        }
+        let is_project = examined.runs.iter().any(|run| run.service().is_some());
+        let what =
+            format!("{}, and {}", examined.freshness(), self.why_no_schedule(examined.session, is_project));
+        let hint = format!("longshore project set {} --points every=15m,keep=24h", examined.name);
+        Some(Finding::warning(what, hint))
+    }
+
+    /// The most urgent flaw in the points of a session that has a schedule.
+    fn flaw_of_points(&self, examined: &Examined<'_>, session: &Session) -> Option<Finding> {
+        let finding = late_point(examined, session)
+            .or_else(|| damaged_points(examined, session))
+            .or_else(|| unsaved_volume(examined, session))
+            .or_else(|| shrunken_point(session))
+            .or_else(|| self.unreachable_old_point(examined, session));
+        if finding.is_some() {
+            return finding;
+        }
+
+        let Some(newest) = session.newest() else {
+            let what = "the first recovery point is not complete yet";
+            return Some(Finding::warning(what, examined.command("project inspect")));
         };
-        let is_scattered = runs.iter().any(|run| run.copies.len() > 1 || run.copies[0].node != home);
-        let scattered = is_scattered.then(|| longshore_model::sessions::SessionError::Scattered.to_string());
-        let error = scattered.or_else(|| session.last_attempt.as_ref()?.error.clone());
-        let damaged = session.points.iter().filter(|point| point.is_damaged).count();
-        if error.is_some() || age_ms.unwrap_or(now.0.saturating_sub(session.changed.0)) > 2 * policy.every_ms
-        {
-            let why = error.map_or_else(String::new, |error| format!(": {error}"));
-            let what = format!("{state} (policy: {}){why}", in_words(policy.every_ms));
-            // A point by hand would not keep the limits of the default.
-            let verb = if session.has_default_schedule() { "project inspect" } else { "point create" };
-            return gap(what, format!("longshore {verb} {name}"), true);
+        slow_clones(examined, session, newest)
+            .or_else(|| self.too_few_holders(newest))
+            .or_else(|| self.hindered_failover(examined, session))
+    }
+
+    fn unreachable_old_point(&self, examined: &Examined<'_>, session: &Session) -> Option<Finding> {
+        let is_unreachable = |point: &Point| !point.complete().any(|node| self.responds(node));
+        let old = session.points.iter().find(|point| is_unreachable(point))?;
+        // That is worse, and `too_few_holders` reports it.
+        if session.newest().is_some_and(is_unreachable) {
+            return None;
         }
-        if damaged > 0 {
-            let what = format!("{damaged} of {} recovery points are damaged", session.points.len());
-            return gap(what, format!("longshore point ls {name}"), newest.is_none());
-        }
-        if let Some(volume) = newest.and_then(|point| session.uncovered(point, runs)) {
-            return gap(
-                format!("no recovery point has the volume {volume} yet"),
-                format!("longshore point create {name}"),
-                true,
-            );
-        }
-        if let Some((before, after)) = session.shrinkage() {
-            let size = |bytes| if bytes < 1 << 20 { format!("{bytes} bytes") } else { mib(bytes) };
-            let then = size(before.bytes);
-            let since = size(after.bytes);
-            let what = format!(
-                "the recovery point {} has {then}, and the next only {since}, so it is kept; restore it, or else release it",
-                before.id
-            );
-            return gap(what, format!("longshore point pin --off {}", before.id), false);
-        }
-        let is_away = |point: &&Point| !point.complete().any(|node| self.responds(node));
-        if let Some(old) = session.points.iter().find(is_away).filter(|_| !newest.iter().any(is_away)) {
-            let what = format!("no holder of the recovery point {} responds", old.id);
-            return gap(what, format!("longshore point ls {name}"), false);
-        }
-        let Some(newest) = newest else {
-            return gap(
-                "the first recovery point is not complete yet".to_owned(),
-                format!("longshore project inspect {name}"),
-                false,
-            );
-        };
-        let clones_slowly = u64::from(newest.paused_ms) * 2 > session.backup.settings.pause_ms;
-        if policy.consistency == Consistency::Clone && clones_slowly {
-            let what = format!(
-                "cloning its files took {} ms, over half of the longest pause; defragment them, with xfs_fsr or `btrfs filesystem defragment`",
-                newest.paused_ms
-            );
-            return gap(what, format!("longshore point create {name}"), false);
-        }
-        let others: Vec<NodeId> = newest.complete().filter(|node| self.responds(*node)).collect();
-        match others[..] {
-            [] => gap(
-                "no holder of the newest recovery point responds".to_owned(),
-                "longshore node ls".to_owned(),
-                true,
-            ),
-            [one] => {
-                let (what, hint) = self.single_holder(newest, one);
-                gap(what, hint.to_owned(), false)
+        let what = format!("no holder of the recovery point {} responds", old.id);
+        Some(Finding::warning(what, examined.command("point ls")))
+    }
+
+    fn too_few_holders(&self, newest: &Point) -> Option<Finding> {
+        let responding = Vec::from_iter(newest.complete().filter(|node| self.responds(*node)));
+        match responding[..] {
+            [] => {
+                Some(Finding::failure("no holder of the newest recovery point responds", "longshore node ls"))
             }
-            _ if is_failing_over => None,
-            _ => self.why_it_stays(session, runs, home, now).and_then(|why| {
-                let hint = format!("longshore project inspect {name}");
-                gap(format!("it would not fail over by itself: {why}"), hint, false)
-            }),
+            [holder] => Some(self.single_holder(newest, holder)),
+            _ => None,
         }
+    }
+
+    /// Only `holder` responds, of the nodes that have the newest point.
+    fn single_holder(&self, newest: &Point, holder: NodeId) -> Finding {
+        let other_members = self.core.group.with_state(|state| {
+            Vec::from_iter(state.membership.members().map(|member| member.id).filter(|node| *node != holder))
+        });
+        let only = format!("the newest recovery point is only on {}", self.name(holder));
+
+        let what = match other_members[..] {
+            [] => {
+                let what = format!("{only}; a second holder needs a second host");
+                return Finding::warning(what, "longshore token create");
+            }
+            [other] if newest.complete().any(|node| node == other) => format!(
+                "the newest recovery point is on {}, and on {}, which does not respond",
+                self.name(holder),
+                self.name(other)
+            ),
+            [other] if !self.responds(other) => {
+                format!("{only}; {} gets a copy when it is back", self.name(other))
+            }
+            _ => only,
+        };
+        Finding::warning(what, "longshore node ls")
+    }
+
+    fn hindered_failover(&self, examined: &Examined<'_>, session: &Session) -> Option<Finding> {
+        if examined.is_failing_over() {
+            return None;
+        }
+        let why = self.why_no_failover(examined, session)?;
+        let what = format!("it would not fail over by itself: {why}");
+        Some(Finding::warning(what, examined.command("project inspect")))
     }
 
     /// The end of a sentence about a session without a schedule.
@@ -185,142 +337,170 @@ impl Points {
         }
     }
 
-    /// What to say and to do if `home` cannot run a session. `state`: that of its points.
-    fn loss_of(
-        &self,
-        home: NodeId,
-        state: String,
-        session: Option<&Session>,
-        (runs, now): (&[&Kept], LogTime),
-    ) -> (String, String) {
-        let how = match (self.is_member(home), self.responds(home)) {
-            (false, _) => "has left the fleet",
-            (true, false) => DOES_NOT_RESPOND,
-            (true, true) if self.presence.engineless_for(home).is_some() => "has no Docker engine",
-            (true, true) => "has lost its lease",
+    /// The session's home cannot run it. The hint is the command that brings it back, if any does.
+    fn lost_home(&self, examined: &Examined<'_>) -> Finding {
+        let Examined { session, home, .. } = *examined;
+        let trouble = if !self.is_member(home) {
+            "has left the fleet"
+        } else if !self.responds(home) {
+            DOES_NOT_RESPOND
+        } else if self.presence.engineless_for(home).is_some() {
+            "has no Docker engine"
+        } else {
+            "has lost its lease"
         };
-        let stays = session.and_then(|session| self.why_it_stays(session, runs, home, now));
-        let stays = stays.map_or_else(String::new, |why| format!("; no automatic failover: {why}"));
+        let hindrance = session.and_then(|session| self.why_no_failover(examined, session));
+        let hindrance = hindrance.map_or_else(String::new, |why| format!("; no automatic failover: {why}"));
+
+        let way_back = session.and_then(|session| self.way_back(session)).map(|command| command.to_string());
         let restorable = session.and_then(|session| session.restorable().next());
-        let (state, hint) = match (session.and_then(|session| self.way_back(session)), restorable) {
-            (Some(hint), Some(point)) if point.reason == PointReason::Import => {
-                ("a recovery point was imported".to_owned(), hint.to_string())
+        let (points, hint) = match (way_back, restorable) {
+            (Some(command), Some(point)) if point.reason == PointReason::Import => {
+                ("a recovery point was imported".to_owned(), command)
             }
-            (Some(hint), _) => (state, hint.to_string()),
+            (Some(command), _) => (examined.freshness(), command),
             (None, Some(_)) => {
                 ("no holder of a recovery point responds".to_owned(), "longshore node ls".to_owned())
             }
-            (None, None) => (state, Self::NO_WAY_BACK.to_owned()),
+            (None, None) => (examined.freshness(), Self::NO_WAY_BACK.to_owned()),
         };
-        (host_loss::host_is_away(&self.name(home), how, &format!("{state}{stays}")), hint)
+
+        Finding {
+            what: host_loss::host_is_away(&self.name(home), trouble, &format!("{points}{hindrance}")),
+            hint,
+            is_failure: session.is_some_and(|session| session.policy.is_some()),
+        }
     }
 
-    /// Why a session with `--failover auto` cannot have one at present.
-    fn why_it_stays(&self, session: &Session, runs: &[&Kept], home: NodeId, now: LogTime) -> Option<String> {
+    /// Why a session with `--failover auto` cannot fail over at present.
+    fn why_no_failover(&self, examined: &Examined<'_>, session: &Session) -> Option<String> {
         session.failover.as_ref()?;
-        Some(
-            match (
-                session.epoch_at(home),
-                session.failover_point_from(&self.failover_view(None), runs, home, now),
-            ) {
-                (None, _) if !self.can_fail_over() => {
-                    "that needs three hosts, and three replicas of each group".to_owned()
+        let Examined { runs, home, now, .. } = *examined;
+        let armed_epoch = session.epoch_at(home);
+        let point = session.failover_point_from(&self.failover_view(None), runs, home, now);
+
+        let why = match (armed_epoch, point) {
+            (None, _) if !self.can_fail_over() => {
+                "that needs three hosts, and three replicas of each group".to_owned()
+            }
+            (None, _) if !self.responds(home) => {
+                "it was suspended when the node stopped, or earlier, so that no write is lost".to_owned()
+            }
+            (None, _) if !self.leases.could_fail_over(&session.name, home) => {
+                format!("the other hosts have no majority without {}", self.name(home))
+            }
+            (_, Err(Stays::NoPoint)) => "its present data has no recovery point yet".to_owned(),
+            (_, Err(Stays::LosesMoreThan(ms))) => format!("more than {} would be lost", in_words(ms)),
+            (_, Err(Stays::TooOften)) => {
+                format!("it has had {FAILOVERS_MAX} within {}", in_words(FAILOVERS_WITHIN_MS))
+            }
+            (None, Ok(_)) => format!("the guard of {} does not watch it", self.name(home)),
+            (Some(epoch), Ok(_)) => {
+                let last = session.ended.last()?;
+                let is_of_this_outage = last.task == Task::AutoFailover { epoch } && !self.responds(home);
+                if !is_of_this_outage {
+                    return None;
                 }
-                (None, _) if !self.responds(home) => {
-                    "it was suspended when the node stopped, or earlier, so that no write is lost".to_owned()
-                }
-                (None, _) if !self.leases.could_fail_over(&session.name, home) => {
-                    format!("the other hosts have no majority without {}", self.name(home))
-                }
-                (_, Err(Stays::NoPoint)) => "its present data has no recovery point yet".to_owned(),
-                (_, Err(Stays::LosesMoreThan(ms))) => format!("more than {} would be lost", in_words(ms)),
-                (_, Err(Stays::TooOften)) => {
-                    format!("it has had {FAILOVERS_MAX} within {}", in_words(FAILOVERS_WITHIN_MS))
-                }
-                (None, Ok(_)) => format!("the guard of {} does not watch it", self.name(home)),
-                (Some(epoch), Ok(_)) => {
-                    let task = Task::AutoFailover { epoch };
-                    let last = session.ended.last().filter(|last| last.task == task && !self.responds(home));
-                    format!("the last attempt has failed: {}", last?.error.as_ref()?)
-                }
-            },
-        )
+                format!("the last attempt has failed: {}", last.error.as_ref()?)
+            }
+        };
+        Some(why)
     }
 
-    /// According to this node's replicas of these groups.
+    /// The gaps according to this node's replicas of these groups, failures first.
     pub(super) fn gaps_of(&self, groups: &[GroupId]) -> Vec<Gap> {
         let mut gaps = Vec::new();
         for &group in groups {
             let Some(replica) = self.router.serving_replica(group) else { continue };
             let now = replica.log_time();
-            replica.with_state(|state| {
-                let mut runs: BTreeMap<&SessionId, Vec<&Kept>> = BTreeMap::new();
-                for run in state.operations().kept().filter(|run| !run.volumes().is_empty()) {
-                    runs.entry(&run.session).or_default().push(run);
-                }
-                for (name, runs) in &runs {
-                    let gap = self.gap(name, state.sessions().get(name), runs, now);
-                    gaps.extend(gap.map(|gap| self.with_obstacles(gap, state, runs)));
-                }
-                let basis = (state.work_version(), self.core.group.version());
-                gaps.extend_from_slice(&self.uncovered.of(group).get(basis, || self.uncovered_in(state)));
-                for session in state.sessions().all() {
-                    gaps.extend(super::last_points::lacking_data(session));
-                    gaps.extend(self.offsite_gap(
-                        session,
-                        state.projects().get(&session.name).is_some(),
-                        now,
-                    ));
-                }
-            });
+            gaps.extend(replica.with_state(|state| self.gaps_in_group(group, state, now)));
         }
         gaps.sort_by_key(|gap| !gap.is_failure);
         gaps.truncate(GAPS_MAX);
         gaps
     }
 
-    /// Those in groups with a replica on this node, and in groups of which no replica responds.
+    fn gaps_in_group(&self, group: GroupId, state: &PartitionState, now: LogTime) -> Vec<Gap> {
+        let mut runs_by_session: BTreeMap<&SessionId, Vec<&Kept>> = BTreeMap::new();
+        for run in state.operations().kept().filter(|run| !run.volumes().is_empty()) {
+            runs_by_session.entry(&run.session).or_default().push(run);
+        }
+
+        let mut gaps = Vec::new();
+        for (name, runs) in &runs_by_session {
+            if let Some(gap) = self.gap(name, state.sessions().get(name), runs, now) {
+                gaps.push(self.with_obstacles(gap, state, runs));
+            }
+        }
+
+        let versions = StateVersions { group: state.work_version(), control: self.core.group.version() };
+        gaps.extend_from_slice(&self.uncovered.of(group).get(versions, || self.uncovered_in(state)));
+
+        for session in state.sessions().all() {
+            let is_project = state.projects().get(&session.name).is_some();
+            gaps.extend(lacking_data(session));
+            gaps.extend(self.offsite_gap(session, is_project, now));
+        }
+        gaps
+    }
+
+    /// Empty until this node knows the ring.
+    pub(super) fn all_groups(&self) -> Vec<GroupId> {
+        self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>()).unwrap_or_default()
+    }
+
+    /// The gaps that this node can tell without asking others.
     pub(crate) fn gaps_here(&self) -> Vec<Gap> {
-        let groups = self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>());
-        let mut gaps = [self.gaps_of(&groups.unwrap_or_default()), self.snapshot_gaps()].concat();
-        for entry in self.catalogued(|group| {
-            self.router.has_lost_quorum(group) && self.router.living_replicas(group).is_empty()
-        }) {
+        let mut gaps = self.gaps_of(&self.all_groups());
+        gaps.extend(self.snapshot_gaps());
+
+        // If no replica of a group responds, the catalog still has its sessions.
+        let is_unreachable =
+            |group| self.router.has_lost_quorum(group) && self.router.living_replicas(group).is_empty();
+        for entry in self.catalogued(is_unreachable) {
             let SessionInfo { session, runs, now, .. } = entry.into_session(Runtime::unix_time_ms());
             gaps.extend(self.gap(&session.name, Some(&session), &Vec::from_iter(&runs), now));
         }
         gaps
     }
 
-    /// Those in the other groups.
+    /// The gaps in the groups that have no replica on this node.
     pub(crate) async fn gaps_afar(self: &Arc<Self>) -> Vec<Gap> {
         self.ask_far_groups(FormatLevel::V0_10, |groups| Call::Gaps { groups }).await
     }
 
     /// The sessions of all groups that should have a copy outside the fleet.
     pub(crate) async fn copies(self: &Arc<Self>) -> Vec<CopyFact> {
-        let groups = self.router.groups().map(|groups| groups.groups().collect::<Vec<_>>());
-        let mut all = self.copies_of(&groups.unwrap_or_default());
+        let mut all = self.copies_of(&self.all_groups());
         all.extend(self.ask_far_groups(FormatLevel::V0_21, |groups| Call::Copies { groups }).await);
         all
     }
 
-    /// Asks about the groups without a replica here. Leaves out those that do not answer at once.
+    /// Asks other nodes about the groups without a replica here, and joins their answers. Leaves
+    /// out the nodes that do not answer at once. `since`: the format level that has the call.
     pub(super) async fn ask_far_groups<T: Decode<()>>(
         self: &Arc<Self>,
         since: FormatLevel,
         call: fn(Vec<GroupId>) -> Call,
     ) -> Vec<T> {
+        if !self.router.knows(since) {
+            return Vec::new();
+        }
         let mut by_node: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
-        let groups = self.router.groups().ok().filter(|_| self.router.knows(since));
-        for group in groups.iter().flat_map(|groups| groups.groups()) {
-            if let (None, Some(node)) =
-                (self.router.serving_replica(group), self.router.living_replicas(group).first())
+        for group in self.all_groups() {
+            if self.router.serving_replica(group).is_none()
+                && let Some(node) = self.router.living_replicas(group).first()
             {
                 by_node.entry(*node).or_default().push(group);
             }
         }
+
         let ask = |(node, groups)| Runtime::timeout(ASK_TIMEOUT, self.ask::<Vec<T>>(node, call(groups)));
-        join_all(by_node.into_iter().map(ask)).await.into_iter().flatten().flatten().flatten().collect()
+        let mut all = Vec::new();
+        for reply in join_all(by_node.into_iter().map(ask)).await {
+            let Ok(Ok(items)) = reply else { continue };
+            all.extend(items);
+        }
+        all
     }
 }

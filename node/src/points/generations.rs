@@ -1,4 +1,5 @@
-//! Reads retained generations: the runs to which an undo returns, and their volumes as a point.
+//! Reads retained generations: the volumes that a switch has replaced. An undo returns to one, and
+//! a user can make a point of one.
 
 use longshore_model::operations::{RunPlan, SessionId};
 use longshore_model::projects::ProjectInfo;
@@ -9,6 +10,12 @@ use super::failure::Failure;
 use super::runner::Attempt;
 use crate::ports::VolumeError;
 
+/// A project and its session as they were before `down`.
+pub(super) struct BeforeRemoval {
+    pub(super) project: ProjectInfo,
+    pub(super) info: SessionInfo,
+}
+
 impl Points {
     /// The session as it would be after a return to a retained generation.
     async fn read_generation(&self, name: &SessionId, number: u32) -> Result<SessionInfo, Failure> {
@@ -16,7 +23,8 @@ impl Points {
         Ok(self.router.sessions(name.partition(), read).await?.pop().ok_or(SessionError::NothingToUndo)?)
     }
 
-    /// The runs to which an undo returns. `number`: `None` for those of the session's job.
+    /// The runs to which an undo returns. Without the `number` of a generation, it is the one that
+    /// the session's job has chosen, or else the usual one for an undo.
     pub(crate) async fn runs_of_undo(
         &self,
         session: &Session,
@@ -25,15 +33,19 @@ impl Points {
         if let Some((previous, _)) = &session.previous {
             return Ok(previous.runs.clone());
         }
-        let chosen = session.job.as_ref().and(session.generations.chosen).map(|chosen| chosen.number);
-        let number = number.or(chosen).or(session.generations.undo).ok_or(SessionError::NothingToUndo)?;
+
+        let chosen_by_job = if session.job.is_some() { session.generations.chosen } else { None };
+        let number = number
+            .or(chosen_by_job.map(|chosen| chosen.number))
+            .or(session.generations.undo)
+            .ok_or(SessionError::NothingToUndo)?;
         Ok(self.read_generation(&session.name, number).await?.runs.iter().map(RunPlan::of).collect())
     }
 }
 
 impl Attempt {
     /// For a point that a user takes after `down`: the project and its session as they were before.
-    pub(super) async fn before_removal(&self) -> Result<Option<(ProjectInfo, SessionInfo)>, Failure> {
+    pub(super) async fn before_removal(&self) -> Result<Option<BeforeRemoval>, Failure> {
         let is_by_user = matches!(self.job.task, Task::Point { reason: PointReason::Manual, .. });
         if !is_by_user || !self.info.runs.is_empty() {
             return Ok(None);
@@ -41,32 +53,34 @@ impl Attempt {
         let Some(present) = self.points.router.project(&self.info.session.name).await? else {
             return Ok(None);
         };
-        let before = present.project.before_removal(&self.info);
-        Ok(before.map(|(project, info)| (ProjectInfo { project: project.into(), ..present }, info)))
+        let Some((project, info)) = present.project.before_removal(&self.info) else { return Ok(None) };
+        Ok(Some(BeforeRemoval { project: ProjectInfo { project: project.into(), ..present }, info }))
     }
 
     /// Makes a point of the job's generation. As an import, it never counts as the newest point.
     pub(super) async fn save_generation(&self) -> Result<Report, Failure> {
         let Session { name, generations, .. } = &self.info.session;
-        let listed = generations.chosen.and_then(|chosen| generations.get(chosen.number));
-        let listed = listed.ok_or(SessionError::NothingToUndo)?;
-        let volumes = self.remaining_volumes(listed).await?;
-        let mut info = self.points.read_generation(name, listed.number).await?;
-        info.runs.retain(|run| run.volumes().iter().all(|used| volumes.iter().any(|it| it == used)));
+        let generation = generations.chosen.and_then(|chosen| generations.get(chosen.number));
+        let generation = generation.ok_or(SessionError::NothingToUndo)?;
+        let number = generation.number;
 
-        let label = match (volumes.len(), listed.volumes.len()) {
-            (found, all) if found < all => {
-                format!("generation {}, only {found} of {all} volumes", listed.number)
-            }
-            _ => format!("generation {}", listed.number),
+        let volumes = self.remaining_volumes(generation).await?;
+        let mut info = self.points.read_generation(name, number).await?;
+        info.runs.retain(|run| run.volumes().iter().all(|used| volumes.iter().any(|found| found == used)));
+
+        let label = if volumes.len() < generation.volumes.len() {
+            format!("generation {number}, only {} of {} volumes", volumes.len(), generation.volumes.len())
+        } else {
+            format!("generation {number}")
         };
-        let point = self.capture_retained(info, volumes, listed.replaced_ms).await?;
+        let point = self.capture_retained(info, volumes, generation.replaced_ms).await?;
         Ok(Report::Captured(Box::new(Point { label: Some(label), is_pinned: true, ..point })))
     }
 
-    /// The loss of one volume must not put the others out of reach.
+    /// The volumes of a generation that still exist. The loss of one must not put the others out
+    /// of reach.
     async fn remaining_volumes(&self, generation: &RetainedGeneration) -> Result<Vec<String>, Failure> {
-        let (host, _) = self.points.host()?;
+        let host = self.points.volume_host()?;
         let mut volumes = Vec::new();
         for volume in generation.volumes.values() {
             match host.open(volume).await {

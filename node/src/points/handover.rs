@@ -1,4 +1,5 @@
-//! What the last point of a host without an engine takes from other sources than the engine.
+//! A *handover* is the last point that a host takes after it has lost its engine, so that its
+//! session can fail over without a loss. It cannot ask the engine for volumes or images.
 
 use std::sync::Arc;
 
@@ -12,21 +13,24 @@ use super::runner::Attempt;
 impl Attempt {
     /// Whether this is a point of a session whose containers the guard has ended.
     pub(super) fn is_handover(&self) -> bool {
-        let is_handed_over = self.info.session.failover.as_ref().is_some_and(|auto| *auto.is_handed_over);
+        let is_handed_over =
+            self.info.session.failover.as_ref().is_some_and(|failover| *failover.is_handed_over);
         is_handed_over && matches!(self.job.task, Task::Point { .. })
     }
 
     pub(super) async fn open_to_read(&self, volume: &str) -> Result<Arc<dyn VolumeFiles>, Failure> {
-        let (host, _) = self.points.host()?;
-        Ok(if self.is_handover() { host.open_without_engine(volume) } else { host.open(volume) }.await?)
+        let host = self.points.volume_host()?;
+        let opening = if self.is_handover() { host.open_without_engine(volume) } else { host.open(volume) };
+        Ok(opening.await?)
     }
 
-    /// The present record. Fails if a container may have run since the step has begun.
+    /// The session's present record. Fails if the session was armed anew since the step began,
+    /// because a container may then have written to the volumes.
     pub(super) async fn reread_unless_armed(&self) -> Result<SessionInfo, Failure> {
-        let info = self.reread(true).await?;
-        let armed_at = |info: &SessionInfo| info.session.failover.as_ref().map(|auto| auto.changed);
+        let info = self.reread_with_values().await?;
+        let armed_at = |info: &SessionInfo| info.session.failover.as_ref().map(|failover| failover.changed);
         if armed_at(&info) != armed_at(&self.info) {
-            return Err(Failure::passing("the engine has returned meanwhile"));
+            return Err(Failure::transient("the engine has returned meanwhile"));
         }
         Ok(info)
     }
@@ -41,6 +45,7 @@ impl Attempt {
             Some(point) => Payload::of(&self.points.source(point).await?.root)?.runs,
             None => Vec::new(),
         };
+
         let mut runs = Vec::new();
         for plan in plans_of(info) {
             let image = &plan.spec.container.image;
@@ -49,7 +54,7 @@ impl Attempt {
                 .find(|run| run.plan.name() == plan.name() && run.plan.spec.container.image == *image);
             runs.push(match same {
                 Some(run) => SavedRun { plan, ..run.clone() },
-                None => SavedRun { plan, image_content: None.into(), image_id: None, digest: None },
+                None => SavedRun::without_container(plan),
             });
         }
         Ok(runs)

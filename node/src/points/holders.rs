@@ -24,8 +24,9 @@ use super::calls::{Duty, PACKS_MAX};
 use super::failure::Failure;
 use super::gaps::mib;
 
-/// Packs in memory that wait for their holders; and the same while containers are paused.
+/// Most packs in memory that wait for their holders.
 pub(super) const AHEAD: usize = 3;
+/// The same while containers are paused, so that the network does not prolong the pause.
 pub(super) const AHEAD_AT_REST: usize = 12;
 /// Packs that a holder copies at the same time.
 const COPIES_AT_ONCE: usize = 2;
@@ -33,16 +34,34 @@ const OVER_BUDGET: &str = "to leave a large folder out, mount it by its absolute
     `x-longshore: {backup: false}`; or add `x-longshore: {backup: {every: 10m}}` at the top of the file, which may \
     take all free space";
 
-type Sent = (Arc<Pack>, Vec<(NodeId, Result<(), Failure>)>);
+/// The outcome of sending one pack to all holders.
+struct Sent {
+    pack: Arc<Pack>,
+    replies: Vec<HolderReply>,
+}
 
-/// See the module's docs.
+struct HolderReply {
+    node: NodeId,
+    result: Result<(), Failure>,
+}
+
+/// The bytes that default backups may take on a node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Budget {
+    bytes: u64,
+    node: NodeId,
+}
+
+/// Sends the packs of one new point to its holders, and replaces holders that fail.
 pub(super) struct Uploader {
     points: Arc<Points>,
     job: JobId,
     holders: Vec<NodeId>,
+    /// Nodes that can replace a holder, the best first.
     candidates: VecDeque<NodeId>,
     /// Nodes that may have packs of the point.
     sources: BTreeSet<NodeId>,
+    /// Why nodes were left out, for the error if none remains.
     refusals: Vec<Failure>,
     sending: VecDeque<JoinHandle<Sent>>,
     pub(super) sent_bytes: u64,
@@ -51,7 +70,8 @@ pub(super) struct Uploader {
 }
 
 impl Points {
-    /// See [`rank_holders`].
+    /// The nodes that could hold a session's points, the best first. [`rank_holders`] has the
+    /// rules.
     pub(super) fn holder_candidates(
         &self,
         session: &SessionId,
@@ -66,11 +86,11 @@ impl Points {
                 PeerState::Suspect => tries_suspects,
                 PeerState::Failed => false,
             };
-            let members = state.membership.members().map(|it| HolderCandidate {
-                node: it.id,
-                zone: it.zone(),
-                is_up: it.standing == MemberStatus::Active && is_up(it.id),
-                is_draining: it.is_draining(),
+            let members = state.membership.members().map(|member| HolderCandidate {
+                node: member.id,
+                zone: member.zone(),
+                is_up: member.standing == MemberStatus::Active && is_up(member.id),
+                is_draining: member.is_draining(),
             });
             rank_holders(members.collect(), session, home, preferred).collect()
         })
@@ -83,35 +103,18 @@ impl Points {
         }
         let sessions = self.router.all_sessions(Some(leaver)).await?;
         let held = sessions.iter().flat_map(|info| &info.session.points);
-        Ok(held.filter(|point| point.is_only_on(leaver, |node| self.stays(node))).map(|it| it.id).collect())
+        let endangered = held.filter(|point| point.is_only_on(leaver, |node| self.stays(node)));
+        Ok(endangered.map(|point| point.id).collect())
     }
 
-    /// What to say and to type if only one holder of the newest point responds.
-    pub(super) fn single_holder(&self, newest: &Point, holder: NodeId) -> (String, &'static str) {
-        let members = self.core.group.with_state(|state| {
-            Vec::from_iter(state.membership.members().map(|it| it.id).filter(|node| *node != holder))
-        });
-        let only = format!("the newest recovery point is only on {}", self.name(holder));
-        let what = match members[..] {
-            [] => return (format!("{only}; a second holder needs a second host"), "longshore token create"),
-            [other] if newest.complete().any(|node| node == other) => format!(
-                "the newest recovery point is on {}, and on {}, which does not respond",
-                self.name(holder),
-                self.name(other)
-            ),
-            [other] if !self.responds(other) => {
-                format!("{only}; {} gets a copy when it is back", self.name(other))
-            }
-            _ => only,
-        };
-        (what, "longshore node ls")
-    }
-
+    /// Whether a node responds, and is neither leaving nor draining.
     fn stays(&self, node: NodeId) -> bool {
-        let is_available =
-            |record: &NodeRecord| record.standing == MemberStatus::Active && !record.is_draining();
-        let is_available =
-            self.core.group.with_state(|state| state.membership.get(node).is_some_and(is_available));
+        let is_available = self.core.group.with_state(|state| {
+            let record = state.membership.get(node);
+            record.is_some_and(|record: &NodeRecord| {
+                record.standing == MemberStatus::Active && !record.is_draining()
+            })
+        });
         is_available && self.responds(node)
     }
 
@@ -139,7 +142,7 @@ impl Points {
         candidates.extend(session.home);
 
         let mut heirs = BTreeMap::<_, Vec<_>>::new();
-        for point in session.points.iter().filter(|it| it.is_only_on(leaver, |node| self.stays(node))) {
+        for point in session.points.iter().filter(|point| point.is_only_on(leaver, |node| self.stays(node))) {
             let mut nodes = point.holders.iter().map(|holder| holder.node).chain(candidates.iter().copied());
             if let Some(heir) = nodes.find(|node| *node != leaver && self.stays(*node)) {
                 heirs.entry(heir).or_default().push(point);
@@ -168,8 +171,14 @@ impl Uploader {
             sent_bytes: 0,
             rereads: false,
         };
-        while this.holders.len() < HOLDERS && this.add_holder().await {}
-        if this.holders.is_empty() { Err(this.no_holder()) } else { Ok(this) }
+        this.choose_holders().await?;
+        Ok(this)
+    }
+
+    /// Takes candidates until there are enough holders. Fewer will do, but not none.
+    async fn choose_holders(&mut self) -> Result<(), Failure> {
+        while self.holders.len() < HOLDERS && self.add_holder().await {}
+        if self.holders.is_empty() { Err(self.no_holder()) } else { Ok(()) }
     }
 
     /// Leaves out the nodes on which a default backup of `bytes` would exceed its budget. Call it
@@ -179,41 +188,51 @@ impl Uploader {
         bytes: u64,
         base: Option<&Point>,
     ) -> Result<(), Failure> {
-        let me = self.points.core.me;
         let mut fitting = VecDeque::new();
-        let mut largest: Option<(u64, NodeId)> = None;
+        let mut largest_too_small: Option<Budget> = None;
         for node in self.holders.iter().chain(&self.candidates).copied() {
             let Ok(room) = self.points.room_at(node).await else { continue };
-            let held = base.filter(|base| base.holder(node).is_some()).map_or(0, |base| base.bytes);
-            let budget = default_budget(room, held);
-            // Its own disk is no way out: that would fill, and protect nothing.
-            let is_last_resort = node == me && fitting.is_empty() && largest.is_some();
-            if bytes > budget {
-                largest = largest.max(Some((budget, node)).filter(|_| !is_last_resort));
-            } else if !is_last_resort {
+            // If the other nodes are too small, this node's own disk is no way out: that would
+            // fill, and protect nothing.
+            let is_last_resort =
+                node == self.points.core.me && fitting.is_empty() && largest_too_small.is_some();
+            if is_last_resort {
+                continue;
+            }
+
+            let held_bytes = match base {
+                Some(base) if base.holder(node).is_some() => base.bytes,
+                _ => 0,
+            };
+            let budget = Budget { bytes: default_budget(room, held_bytes), node };
+            if bytes <= budget.bytes {
                 fitting.push_back(node);
+            } else {
+                largest_too_small = largest_too_small.max(Some(budget));
             }
         }
-        if let Some((budget, node)) = largest.filter(|_| fitting.is_empty()) {
+
+        if fitting.is_empty()
+            && let Some(budget) = largest_too_small
+        {
             return Err(Failure::lasting(format!(
                 "the data has {}, and default backups may take only {} on {}, half of its free space; {OVER_BUDGET}",
                 mib(bytes),
-                mib(budget),
-                self.points.name(node)
+                mib(budget.bytes),
+                self.points.name(budget.node)
             )));
         }
 
         self.candidates = fitting;
         self.holders.clear();
-        while self.holders.len() < HOLDERS && self.add_holder().await {}
-        if self.holders.is_empty() { Err(self.no_holder()) } else { Ok(()) }
+        self.choose_holders().await
     }
 
-    /// Returns false if no candidate is left.
+    /// Makes the next candidate with room a holder. Returns false if no candidate is left.
     async fn add_holder(&mut self) -> bool {
         while let Some(node) = self.candidates.pop_front() {
             match self.points.room_at(node).await {
-                Ok(0) => self.refusals.push(Failure::passing("no free space").at(&self.points.name(node))),
+                Ok(0) => self.refusals.push(Failure::transient("no free space").at(&self.points.name(node))),
                 Err(failure) => self.refusals.push(failure),
                 Ok(_) => {
                     self.holders.push(node);
@@ -226,19 +245,23 @@ impl Uploader {
     }
 
     fn no_holder(&self) -> Failure {
-        let refusals: Vec<&str> = self.refusals.iter().map(|failure| failure.text.as_str()).collect();
-        match refusals.is_empty() {
-            true => Failure::passing("no other node responds that could hold the point"),
-            false => Failure::passing(format!("no node can hold the point ({})", refusals.join("; "))),
+        if self.refusals.is_empty() {
+            return Failure::transient("no other node responds that could hold the point");
         }
+        let refusals: Vec<&str> = self.refusals.iter().map(|failure| failure.text.as_str()).collect();
+        Failure::transient(format!("no node can hold the point ({})", refusals.join("; ")))
     }
 
+    /// Asks all holders, in the background, to copy a pack from this node's memory.
     fn start(&self, pack: Arc<Pack>) -> JoinHandle<Sent> {
-        let (points, holders, job) = (Arc::clone(&self.points), self.holders.clone(), self.job);
+        let points = Arc::clone(&self.points);
+        let holders = self.holders.clone();
+        let job = self.job;
         Runtime::spawn(async move {
             let copy = |node: &NodeId| points.copy_to(*node, job, pack.info, vec![points.core.me]);
-            let copied = join_all(holders.iter().map(copy)).await;
-            (pack, holders.into_iter().zip(copied).collect())
+            let results = join_all(holders.iter().map(copy)).await;
+            let replies = holders.into_iter().zip(results).map(|(node, result)| HolderReply { node, result });
+            Sent { pack, replies: replies.collect() }
         })
     }
 
@@ -248,24 +271,39 @@ impl Uploader {
             self.sent_bytes += u64::from(pack.info.bytes);
             self.sending.push_back(self.start(self.points.store.offer(pack)));
         }
-        while self.sending.len() > ahead {
-            let (pack, outcomes) =
-                self.sending.pop_front().expect("one is left").await.map_err(Failure::passing)?;
-            let is_stored = outcomes.iter().any(|(_, outcome)| outcome.is_ok());
-            for (node, failure) in
-                outcomes.into_iter().filter_map(|(node, outcome)| Some((node, outcome.err()?)))
-            {
-                self.refusals.extend(self.holders.contains(&node).then_some(failure));
-                self.holders.retain(|holder| *holder != node);
-            }
+
+        while self.sending.len() > ahead
+            && let Some(oldest) = self.sending.pop_front()
+        {
+            let Sent { pack, replies } = oldest.await.map_err(Failure::transient)?;
+            let is_stored = replies.iter().any(|reply| reply.result.is_ok());
+            self.dismiss_failed_holders(replies);
+
             if self.holders.is_empty() && !self.add_holder().await {
                 return Err(self.no_holder());
             }
+            // The pack is only in memory, so a later holder could copy it from nowhere.
             if !is_stored {
                 self.sending.push_back(self.start(pack));
             }
         }
         Ok(())
+    }
+
+    /// Waits until no pack is under way.
+    pub(super) async fn flush(&mut self) -> Result<(), Failure> {
+        self.send(Vec::new(), 0).await
+    }
+
+    fn dismiss_failed_holders(&mut self, replies: Vec<HolderReply>) {
+        for HolderReply { node, result } in replies {
+            if let Err(failure) = result
+                && self.holders.contains(&node)
+            {
+                self.refusals.push(failure);
+                self.holders.retain(|holder| *holder != node);
+            }
+        }
     }
 
     /// Returns the holders that have all these packs durably: one at least. `on_copied` gets the
@@ -275,9 +313,13 @@ impl Uploader {
         packs: &[PackInfo],
         on_copied: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<Vec<NodeId>, Failure> {
-        self.send(Vec::new(), 0).await?;
+        self.flush().await?;
+
         let mut complete = Vec::new();
-        while complete.len() < HOLDERS && (!self.holders.is_empty() || self.add_holder().await) {
+        while complete.len() < HOLDERS {
+            if self.holders.is_empty() && !self.add_holder().await {
+                break;
+            }
             let node = self.holders.remove(0);
             match self.fill_up(node, packs, on_copied).await {
                 Ok(()) => complete.push(node),
@@ -287,6 +329,7 @@ impl Uploader {
         if complete.is_empty() { Err(self.no_holder()) } else { Ok(complete) }
     }
 
+    /// Lets a holder copy those of the packs that it lacks from the other nodes.
     async fn fill_up(
         &self,
         node: NodeId,
@@ -294,20 +337,26 @@ impl Uploader {
         on_copied: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), Failure> {
         longshore_core::mutant!("commit-before-holders-have-it" => return Ok(()));
-        for pack in packs.iter().filter(|_| self.rereads) {
-            self.points.check_at(node, *pack).await?;
+        if self.rereads {
+            // A pack that fails this check counts as missing below.
+            for pack in packs {
+                self.points.check_at(node, *pack).await?;
+            }
         }
         let mut missing: Vec<PackInfo> = Vec::new();
         for some in packs.chunks(PACKS_MAX) {
             missing.extend(self.points.missing_at(node, Some(self.job), some).await?);
         }
+
         let from: Vec<NodeId> = self.sources.iter().copied().filter(|other| *other != node).collect();
-        let (mut done, total) = (0, missing.iter().map(|pack| u64::from(pack.bytes)).sum());
+        let total = missing.iter().map(|pack| u64::from(pack.bytes)).sum();
         let copies = stream::iter(missing).map(|pack| {
             let copied = self.points.copy_to(node, self.job, pack, from.clone());
             async move { copied.await.map(|()| u64::from(pack.bytes)) }
         });
         let mut copies = copies.buffer_unordered(COPIES_AT_ONCE);
+
+        let mut done = 0;
         while let Some(bytes) = copies.try_next().await? {
             done += bytes;
             on_copied(done, total);

@@ -13,9 +13,9 @@ use longshore_volumes::PackInfo;
 
 use super::Points;
 use super::calls::Digest;
-use super::failure::{Failure, blocking};
+use super::failure::Failure;
 use super::source::root_of;
-use super::store::Moment;
+use super::store::StoreTime;
 use crate::ports::VolumeError;
 
 /// Rate of routine checks, so that applications do not notice them.
@@ -23,12 +23,36 @@ const CHECK_BYTES_PER_S: f64 = 10e6;
 /// After this time a routine check lets other duties have their turn. It goes on where it was.
 const CHECK_SLICE: Duration = Duration::from_secs(30);
 
+/// What is wrong with a pack that this node cannot repair. The worse case comes last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Defect {
+    /// It is missing or damaged here. Another holder may still have it.
+    OnlyHere,
+    /// No holder has it intact.
+    Lost,
+}
+
+impl Defect {
+    /// Tells the log that the holder `node` lacks a pack of a point.
+    fn as_change(self, node: NodeId) -> PointChange {
+        PointChange::Incomplete { node, is_lost: self == Self::Lost }
+    }
+}
+
 /// One pass over the points of a session.
 struct Pass {
-    began: Moment,
+    began: StoreTime,
+    /// Routine checks stop at this time, and a later pass continues them.
     slice_ends: Instant,
-    /// Packs that are missing or damaged here, and whether they are so everywhere.
-    bad: BTreeMap<Digest, bool>,
+    defects: BTreeMap<Digest, Defect>,
+}
+
+/// A point of which this node is a holder.
+#[derive(Clone, Copy)]
+struct HeldPoint<'a> {
+    point: &'a Point,
+    /// This node's entry among the point's holders.
+    holder: Holder,
 }
 
 impl Points {
@@ -38,44 +62,60 @@ impl Points {
             || now.0 >= holder.checked.0 + self.timings.check_every.as_millis() as u64
     }
 
+    /// Does [`Duty::Keep`](super::Duty::Keep) for a session.
     pub(super) async fn keep(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
-        let Some(info) = self.session(name, false).await? else { return Ok(()) };
-        let mut pass =
-            Pass { began: self.store.now(), slice_ends: Instant::now() + CHECK_SLICE, bad: BTreeMap::new() };
-        let held = || {
-            info.session.points.iter().rev().filter_map(|point| Some((point, *point.holder(self.core.me)?)))
+        let Some(info) = self.session(name).await? else { return Ok(()) };
+        let mut pass = Pass {
+            began: self.store.now(),
+            slice_ends: Instant::now() + CHECK_SLICE,
+            defects: BTreeMap::new(),
         };
-        let (due, others): (Vec<_>, Vec<_>) = held().partition(|(_, holder)| self.is_due(holder, info.now));
-        for (point, holder) in due {
-            if let Some(change) = self.check(point, holder, &mut pass).await {
-                self.tell(name, point, holder, change).await?;
+
+        let mut due = Vec::new();
+        let mut not_due = Vec::new();
+        for point in info.session.points.iter().rev() {
+            let Some(&holder) = point.holder(self.core.me) else { continue };
+            if self.is_due(&holder, info.now) {
+                due.push(HeldPoint { point, holder });
+            } else {
+                not_due.push(HeldPoint { point, holder });
             }
         }
-        // Points share packs.
-        for (point, holder) in others.into_iter().filter(|_| !pass.bad.is_empty()) {
-            let packs = self.source(point).await.map(|source| source.root.packs.clone()).unwrap_or_default();
-            if let Some(is_lost) = packs.values().filter_map(|pack| pass.bad.get(&pack.digest)).max() {
-                self.tell(
-                    name,
-                    point,
-                    holder,
-                    PointChange::Incomplete { node: self.core.me, is_lost: *is_lost },
-                )
-                .await?;
+
+        for held in due {
+            if let Some(change) = self.check(held, &mut pass).await {
+                self.record_check(name, held, change).await?;
+            }
+        }
+        // Points share packs, so a bad pack can also spoil points that were not due.
+        if !pass.defects.is_empty() {
+            for held in not_due {
+                if let Some(defect) = self.known_defect(held.point, &pass).await {
+                    self.record_check(name, held, defect.as_change(self.core.me)).await?;
+                }
             }
         }
         self.remove_retained(&info).await
     }
 
-    async fn tell(
+    /// The worst defect that the pass has found among the packs of a point.
+    async fn known_defect(self: &Arc<Self>, point: &Point, pass: &Pass) -> Option<Defect> {
+        let source = self.source(point).await.ok()?;
+        source.root.packs.values().filter_map(|pack| pass.defects.get(&pack.digest)).max().copied()
+    }
+
+    /// Puts the result of a check into the session's record.
+    async fn record_check(
         &self,
         name: &SessionId,
-        point: &Point,
-        holder: Holder,
+        held: HeldPoint<'_>,
         change: PointChange,
     ) -> Result<(), Failure> {
+        let HeldPoint { point, holder } = held;
         if let PointChange::Incomplete { is_lost, .. } = change {
-            if holder.state == HolderState::Copying && (point.is_damaged || !is_lost) {
+            // A holder that still copies is known to be incomplete. Only a new loss is news.
+            let is_new_loss = is_lost && !point.is_damaged;
+            if holder.state == HolderState::Copying && !is_new_loss {
                 return Ok(());
             }
             tracing::error!(point = %point.id, is_lost, "a pack of a recovery point is damaged or missing on this node");
@@ -83,70 +123,96 @@ impl Points {
         self.change(name, SessionChange::Points { points: vec![point.id], change }).await.map(drop)
     }
 
-    /// Reads the packs of a point, and replaces bad ones. `None`: a routine check goes on later.
-    async fn check(self: &Arc<Self>, point: &Point, holder: Holder, pass: &mut Pass) -> Option<PointChange> {
-        let (me, is_routine) = (self.core.me, holder.state == HolderState::Complete);
-        let since = match holder.state {
+    /// Reads the packs of a point, and replaces bad ones from the other holders. Returns the
+    /// result for the record. `None`: a routine check has used up its time, and goes on later.
+    async fn check(self: &Arc<Self>, held: HeldPoint<'_>, pass: &mut Pass) -> Option<PointChange> {
+        let HeldPoint { point, holder } = held;
+        let me = self.core.me;
+        let is_routine = holder.state == HolderState::Complete;
+        // A check on request reads every pack anew. Other checks trust recent results.
+        let trusted_since = match holder.state {
             HolderState::Checking => pass.began,
             _ => pass.began.saturating_sub(self.timings.check_every / 2),
         };
-        let others: Vec<NodeId> =
+        let other_holders: Vec<NodeId> =
             point.holders.iter().map(|other| other.node).filter(|node| *node != me).collect();
-        let (mut packs, mut repaired, mut worst) = (vec![root_of(point)], 0, None);
+
+        let mut packs = vec![root_of(point)];
+        let mut worst = None;
         match self.source(point).await {
             Ok(source) => packs.extend(source.root.packs.values()),
-            Err(failure) => worst = Some(!failure.may_pass),
+            Err(failure) if failure.may_pass => worst = Some(Defect::OnlyHere),
+            Err(_) => worst = Some(Defect::Lost),
         }
-        for pack in packs.into_iter().filter(|pack| !self.store.is_checked(&pack.digest, since)) {
+
+        let mut repaired = 0;
+        for pack in packs {
+            if self.store.is_checked(&pack.digest, trusted_since) {
+                continue;
+            }
             if is_routine && Instant::now() > pass.slice_ends {
                 return None;
             }
-            if !pass.bad.contains_key(&pack.digest) && !self.is_intact(pack, is_routine).await {
-                match self.copy(pack, &others).await {
+            if !pass.defects.contains_key(&pack.digest) && !self.is_intact(pack, is_routine).await {
+                match self.copy(pack, &other_holders).await {
                     Ok(()) => repaired += 1,
-                    Err(not) => drop(pass.bad.insert(pack.digest, not.is_lost)),
+                    Err(not_copied) => {
+                        let defect = if not_copied.is_lost { Defect::Lost } else { Defect::OnlyHere };
+                        pass.defects.insert(pack.digest, defect);
+                    }
                 }
             }
-            worst = worst.max(pass.bad.get(&pack.digest).copied());
+            worst = worst.max(pass.defects.get(&pack.digest).copied());
         }
-        Some(worst.map_or(PointChange::Intact { node: me, repaired }, |is_lost| PointChange::Incomplete {
-            node: me,
-            is_lost,
-        }))
+
+        Some(match worst {
+            Some(defect) => defect.as_change(me),
+            None => PointChange::Intact { node: me, repaired },
+        })
     }
 
+    /// Reads a pack from this node's disk. Routine checks take turns, to keep within their rate.
     async fn is_intact(&self, pack: PackInfo, is_routine: bool) -> bool {
         if is_routine {
             let _turn = self.checking.lock().await;
             Runtime::sleep(Duration::from_secs_f64(f64::from(pack.bytes) / CHECK_BYTES_PER_S)).await;
         }
-        let store = Arc::clone(&self.store);
-        blocking(move || Ok::<_, Failure>(store.check(pack))).await.unwrap_or(false)
+        self.has_intact(pack).await.unwrap_or(false)
     }
 
-    /// An undo cannot begin once its volumes have expired, and none is under way without a job.
+    /// Removes the expired volumes that switches have left on this node.
+    ///
+    /// That cannot race with an undo: none begins once its volumes have expired, and none is under
+    /// way without a job.
     async fn remove_retained(&self, info: &SessionInfo) -> Result<(), Failure> {
-        let (session, me) = (&info.session, self.core.me);
+        let session = &info.session;
+        let me = self.core.me;
+
+        // A volume that has expired while this node was away stays for a grace period.
         let up_ms = self.core.started.elapsed().as_millis() as u64;
+        let is_grace_over = up_ms >= self.timings.grace.as_millis() as u64;
         let is_over = |until: LogTime| {
-            let expired_ms = info.now.0.checked_sub(until.0);
-            expired_ms.is_some_and(|ms| ms <= up_ms || up_ms >= self.timings.grace.as_millis() as u64)
+            let expired_for_ms = info.now.0.checked_sub(until.0);
+            expired_for_ms.is_some_and(|expired_for_ms| expired_for_ms <= up_ms || is_grace_over)
         };
-        let may_need_them =
-            |job: &DataJob| job.step == Step::Verify || matches!(job.task, Task::Undo | Task::Save);
         let is_due = |old: &&Retained| old.node == me && old.until.is_some_and(is_over);
         let expired = Vec::from_iter(session.retained.iter().filter(is_due));
+
+        let may_need_them =
+            |job: &DataJob| job.step == Step::Verify || matches!(job.task, Task::Undo | Task::Save);
         if expired.is_empty() || session.job.as_ref().is_some_and(may_need_them) {
             return Ok(());
         }
 
         let projects = self.router.projects().await?;
         for old in expired {
-            let mut all = projects.iter().map(|info| &info.project);
-            let is_needed = all.any(|it| it.needs_external(session, old) || it.has_taken(session, old));
+            // A volume that a project needs is only struck from the session's record.
+            let is_needed = projects.iter().any(|info| {
+                info.project.needs_external(session, old) || info.project.has_taken(session, old)
+            });
             if is_needed || self.remove_volume(info, old).await? {
-                self.change(&session.name, SessionChange::Forget { node: me, volume: old.volume.clone() })
-                    .await?;
+                let forget = SessionChange::Forget { node: me, volume: old.volume.clone() };
+                self.change(&session.name, forget).await?;
             }
         }
         Ok(())
@@ -154,13 +220,14 @@ impl Points {
 
     /// Returns whether the session is done with the volume.
     async fn remove_volume(&self, info: &SessionInfo, old: &Retained) -> Result<bool, Failure> {
-        let (host, _) = self.host()?;
+        let host = self.volume_host()?;
         match host.remove(&old.volume).await {
             Ok(()) => {
                 tracing::info!(volume = old.volume, session = %info.session.name, "removed a retained volume");
                 Ok(true)
             }
-            // A container that is about to be removed; or one of a user, who then owns it.
+            // The container may be about to go. If it outlasts the grace period, it is a user's,
+            // who then owns the volume.
             Err(VolumeError::InUse(_)) => {
                 let grace_ms = self.timings.grace.as_millis() as u64;
                 Ok(old.until.is_none_or(|until| info.now.0 >= until.0 + grace_ms))

@@ -41,10 +41,13 @@ pub(super) fn omission(service: &str, path: &str, mut names: Vec<String>) -> Opt
     Some(format!("the `tar` command of {service} leaves out {listed} of {path}"))
 }
 
-/// The omissions of a point that has gone on without these caches.
+/// Puts a sentence about the missing `caches`, if any, in front of a point's other omissions.
 pub(super) fn with_missing_caches(caches: &[String], omissions: &[String]) -> Vec<String> {
-    let sentence = (!caches.is_empty()).then(|| format!("{MISSING_CACHES}{}", caches.join(" and ")));
-    sentence.into_iter().chain(omissions.iter().cloned()).collect()
+    let mut sentences = omissions.to_vec();
+    if !caches.is_empty() {
+        sentences.insert(0, format!("{MISSING_CACHES}{}", caches.join(" and ")));
+    }
+    sentences
 }
 
 /// The gap of a session whose newest point has gone on without a cache.
@@ -70,6 +73,7 @@ pub(crate) fn lacking_data(session: &Session) -> Vec<Gap> {
         let hint = "add them to the tar; a folder that needs no backup may be empty there";
         gaps.push(gap(format!("{name}: {omitted}"), hint.to_owned()));
     }
+
     for (id, last) in session.backup.last_points.iter().rev() {
         let what = format!(
             "{name}: {} after the recovery point {id}, which stays pinned until `longshore point pin --off {id}`",
@@ -102,11 +106,13 @@ impl Points {
         Ok(())
     }
 
-    /// Compares each volume on its own, since a large one would hide the loss of a small one.
+    /// Pins the previous point for each volume that is far smaller in the `new` one. It compares
+    /// each volume on its own, since a large one would hide the loss of a small one.
     async fn shrinkages(self: &Arc<Self>, session: &Session, new: &Root) -> Vec<BackupChange> {
         let Some(previous) = session.newest() else { return Vec::new() };
         // Lost holders must not prevent a new point. The log still compares the totals.
         let Ok(source) = self.source(previous).await else { return Vec::new() };
+
         let mut changes = Vec::new();
         for old in source.root.data_volumes() {
             let now = new.data_volumes().iter().find(|volume| volume.name == old.name);

@@ -14,43 +14,55 @@ use longshore_model::sessions::{Point, PointId, Session};
 use super::Points;
 use crate::fleet::ring::Replicas;
 
-/// What a node has seen of a session with automatic failover.
+/// When this node first saw the newest point of a session with automatic failover.
 #[derive(Clone, Copy)]
 pub(super) struct Sighting {
-    /// The newest point, and when it was first seen.
-    point: (PointId, Instant),
-    /// How old it was then, in ms.
+    point: PointId,
+    first_seen: Instant,
+    /// How old the point was then.
     age_ms: u64,
 }
 
 pub(super) type Sightings = BTreeMap<SessionId, Sighting>;
 
 impl Points {
-    /// Looks at the sessions of all replicas on this node.
+    /// Notes the newest point of each session with automatic failover, in all replicas on this
+    /// node.
     pub(super) fn note_sightings(&self, replicas: &Replicas) {
-        let (before, mut all) = (self.sightings.lock().clone(), Sightings::new());
-        let mut note = |session: &Session| {
-            session.failover.as_ref()?;
-            let point = session.newest()?;
-            let (known, now) = (before.get(&session.name), Instant::now());
-            let (point, age_ms) = match known {
-                Some(known) if known.point.0 == point.id => (known.point, known.age_ms),
-                _ => ((point.id, now), self.age_at_first_sight(session, point)),
-            };
-            all.insert(session.name.clone(), Sighting { point, age_ms })
-        };
+        let before = self.sightings.lock().clone();
+        let mut sightings = Sightings::new();
         for (_, replica) in replicas.all() {
-            replica.with_state(|state| state.sessions().all().for_each(|session| _ = note(session)));
+            replica.with_state(|state| {
+                for session in state.sessions().all() {
+                    if let Some(sighting) = self.sighting_of(session, &before) {
+                        sightings.insert(session.name.clone(), sighting);
+                    }
+                }
+            });
         }
-        *self.sightings.lock() = all;
+        *self.sightings.lock() = sightings;
     }
 
-    /// A replica that was cut off sees a point late. Without a measure of the host's clock, only a
-    /// point that is older than this process counts as old.
+    fn sighting_of(&self, session: &Session, before: &Sightings) -> Option<Sighting> {
+        session.failover.as_ref()?;
+        let point = session.newest()?;
+        let now = Instant::now();
+        Some(match before.get(&session.name) {
+            Some(known) if known.point == point.id => *known,
+            _ => {
+                Sighting { point: point.id, first_seen: now, age_ms: self.age_at_first_sight(session, point) }
+            }
+        })
+    }
+
+    /// The age of a point by the wall clocks. It matters because a replica that was cut off sees
+    /// a point late.
     fn age_at_first_sight(&self, session: &Session, point: &Point) -> u64 {
         let age_ms = self.wall_age_ms(session, point.unix_ms);
-        let is_measured = session.home.is_some_and(|home| self.core.clock_skew_ms(home).is_some());
-        if is_measured || u128::from(age_ms) > self.core.started.elapsed().as_millis() { age_ms } else { 0 }
+        // If the skew of the home's clock is unknown, a small age may be nothing but that skew.
+        let is_skew_known = session.home.is_some_and(|home| self.core.clock_skew_ms(home).is_some());
+        let predates_this_process = || u128::from(age_ms) > self.core.started.elapsed().as_millis();
+        if is_skew_known || predates_this_process() { age_ms } else { 0 }
     }
 
     /// The latest time at which the containers on `home` can have written, if they fail over now.
@@ -61,15 +73,18 @@ impl Points {
         point: &Point,
         now: LogTime,
     ) -> LogTime {
-        let seen = self.sightings.lock().get(&session.name).copied();
-        let since = |at: Instant| at.elapsed().as_millis() as u64;
-        let age = match seen {
+        let sighting = self.sightings.lock().get(&session.name).copied();
+        let age_ms = match sighting {
             // A saved generation has the writes up to its failover, whenever it was made.
             _ if !point.reason.is_own() => 0,
-            Some(seen) if seen.point.0 == point.id => seen.age_ms + since(seen.point.1),
+            Some(seen) if seen.point == point.id => {
+                seen.age_ms + seen.first_seen.elapsed().as_millis() as u64
+            }
             _ => self.age_at_first_sight(session, point),
         };
-        let now = now.0.max(point.taken.0 + age);
-        LogTime(now.saturating_add_signed(self.leases.writes_end_in_ms(session, home)))
+
+        // Log time lags behind if the group was without a leader.
+        let true_now_ms = now.0.max(point.taken.0 + age_ms);
+        LogTime(true_now_ms.saturating_add_signed(self.leases.writes_end_in_ms(session, home)))
     }
 }

@@ -10,6 +10,18 @@
 //! - [`stored`] reads a point in a target, also without a node, and takes one from another fleet.
 //! - [`store`] has the packs, [`peers`] moves them, [`source`] reads a point from its holders.
 //!
+//! | Word | Meaning |
+//! |---|---|
+//! | session | the record of an application's data: its volumes, points, schedule and job |
+//! | home | the node that has a session's volumes |
+//! | pack | an encrypted file with chunks of a point's files. Points share packs |
+//! | root | the part of a point that lists its packs and volumes |
+//! | holder | a node that stores a point's packs |
+//! | hidden volume | the part of a point with images, mounted files and caches |
+//! | switch | the log entry that replaces a session's volumes and runs |
+//! | generation | a session's volumes between two switches |
+//! | gap | a way in which data is unprotected, as `longshore status` reports it |
+//!
 //! Must never: write into a volume that a container has used, or delete a pack unless all groups
 //! have answered.
 
@@ -48,9 +60,11 @@ mod reading;
 mod recorded_tests;
 mod restore;
 mod runner;
+mod saved_records;
 mod saved_runs;
 mod scheduler;
 mod source;
+mod spreading;
 mod stopping;
 mod stops;
 mod store;
@@ -69,7 +83,6 @@ use std::sync::atomic::AtomicU64;
 
 use longshore_core::NodeId;
 use longshore_model::operations::SessionId;
-use longshore_model::partition::WorkVersion;
 use longshore_model::sessions::{SessionChange, SessionInfo, SessionRead, SessionReply};
 use longshore_raft::transport::TransportRef;
 use longshore_storage::{Disk, MinFreeSpace};
@@ -111,7 +124,7 @@ const SCHEDULED_AT_ONCE: usize = 2;
 /// Automatic failovers for which a node fills volumes at the same time.
 const FAILOVERS_AT_ONCE: usize = 4;
 /// Sessions whose points a node uploads or drills at the same time.
-const CHORES_AT_ONCE: usize = 2;
+const OFFSITE_TASKS_AT_ONCE: usize = 2;
 /// Requests for pieces of packs that a node has under way. The transport allows 64 to one peer, and
 /// snapshots share them.
 const PIECES_AT_ONCE: usize = 16;
@@ -134,7 +147,7 @@ pub(crate) struct PointsOptions {
     pub(crate) stop: CancellationToken,
 }
 
-/// See the module's docs. One per node.
+/// Takes, stores and restores the recovery points of this node. One per node.
 pub(crate) struct Points {
     core: Arc<Core>,
     presence: Arc<Presence>,
@@ -149,21 +162,21 @@ pub(crate) struct Points {
     timings: PointTimings,
     stop: CancellationToken,
     store: Arc<store::PackStore>,
-    /// They also depend on the version of the control state.
-    uncovered: DerivedByGroup<(WorkVersion, u64), Vec<uncovered::Gap>>,
-    /// Duties with a task. True: it must look again when it is done.
-    working: Mutex<BTreeMap<(SessionId, Duty), bool>>,
-    scheduled: Semaphore,
-    failing_over: Semaphore,
-    pieces: Semaphore,
-    chores: Semaphore,
+    /// A cache of what each group's projects would lack after a restore.
+    uncovered: DerivedByGroup<uncovered::StateVersions, Vec<uncovered::Gap>>,
+    /// Each has one task.
+    running_duties: Mutex<BTreeMap<calls::SessionDuty, calls::RunningDuty>>,
+    scheduled_slots: Semaphore,
+    failover_slots: Semaphore,
+    piece_slots: Semaphore,
+    offsite_slots: Semaphore,
     /// By session: held while its warm volumes are written or taken.
     warming: Turns,
     /// By volume: held while it is created under the name that a user gave it.
     naming: Turns,
     /// Held during the routine check of a pack, which limits their rate.
     checking: tokio::sync::Mutex<()>,
-    /// By project: the last one that has not been finished.
+    /// By project: its last hand-back to Compose, until that is finished.
     hand_backs: Mutex<BTreeMap<SessionId, Arc<hand_back::Transfer>>>,
     sightings: Mutex<loss::Sightings>,
     catalog: catalog::Catalog,
@@ -206,11 +219,11 @@ impl Points {
             offered: AtomicU64::new(0),
             uncovered: DerivedByGroup::default(),
             store: Arc::new(store::PackStore::new(disk, floor, timings.grace)),
-            working: Mutex::default(),
-            scheduled: Semaphore::new(SCHEDULED_AT_ONCE),
-            failing_over: Semaphore::new(FAILOVERS_AT_ONCE),
-            pieces: Semaphore::new(PIECES_AT_ONCE),
-            chores: Semaphore::new(CHORES_AT_ONCE),
+            running_duties: Mutex::default(),
+            scheduled_slots: Semaphore::new(SCHEDULED_AT_ONCE),
+            failover_slots: Semaphore::new(FAILOVERS_AT_ONCE),
+            piece_slots: Semaphore::new(PIECES_AT_ONCE),
+            offsite_slots: Semaphore::new(OFFSITE_TASKS_AT_ONCE),
             warming: Turns::default(),
             naming: Turns::default(),
             checking: Default::default(),
@@ -231,13 +244,15 @@ impl Points {
         &self.offsite
     }
 
-    /// For new points. Every node and every snapshot has the data keys.
+    /// The keys that encrypt new points. They derive from the fleet's data key, which every node
+    /// and every snapshot has.
     fn keys(&self) -> Result<PointKeys, Failure> {
-        let number = self.core.group.with_state(|state| Some(state.data_key()?.0));
+        let number = self.core.group.with_state(|state| state.data_key().map(|(number, _)| number));
         let keys = number.and_then(|number| self.keys_numbered(number));
-        keys.ok_or_else(|| Failure::passing("this node has not received the fleet's record yet"))
+        keys.ok_or_else(|| Failure::transient("this node has not received the fleet's record yet"))
     }
 
+    /// The keys of the rotation with this number, if this node knows of it.
     fn keys_numbered(&self, number: u32) -> Option<PointKeys> {
         self.core.group.with_state(|state| {
             let key = state.data_keys().nth(number as usize)?;
@@ -245,13 +260,20 @@ impl Points {
         })
     }
 
-    /// Those that a stored root names.
+    /// The keys that open a stored root.
     async fn keys_of(&self, root: &[u8]) -> Result<PointKeys, Failure> {
         let number = Root::key_number(root);
         if self.keys_numbered(number).is_none() {
-            self.core.group.read_barrier().await.map_err(Failure::passing)?;
+            // This node's copy of the control state may lag behind a rotation.
+            self.core.group.read_barrier().await.map_err(Failure::transient)?;
         }
-        self.keys_numbered(number).ok_or_else(|| Failure::lasting(format!("the point needs the keys of rotation {number}; restore the fleet from a snapshot that was saved after it")))
+
+        self.keys_numbered(number).ok_or_else(|| {
+            Failure::lasting(format!(
+                "the point needs the keys of rotation {number}; restore the fleet from a snapshot that was \
+                 saved after it"
+            ))
+        })
     }
 
     fn name(&self, node: NodeId) -> String {
@@ -264,19 +286,37 @@ impl Points {
     }
 
     pub(crate) fn is_member(&self, node: NodeId) -> bool {
-        self.core.group.with_state(|state| state.membership.get(node).is_some_and(|n| n.standing.is_member()))
+        self.core
+            .group
+            .with_state(|state| state.membership.get(node).is_some_and(|record| record.standing.is_member()))
     }
 
-    fn host(&self) -> Result<(&dyn VolumeHost, &Arc<dyn ContainerEngine>), Failure> {
-        let both = self.volumes.as_deref().zip(self.core.engine.as_ref());
-        both.ok_or_else(|| Failure::lasting("the node runs without a Docker engine"))
+    /// Access to this host's volumes. Fails on a node without an engine.
+    fn volume_host(&self) -> Result<&dyn VolumeHost, Failure> {
+        match (self.volumes.as_deref(), &self.core.engine) {
+            (Some(host), Some(_)) => Ok(host),
+            _ => Err(Failure::no_engine()),
+        }
     }
 
-    async fn session(&self, name: &SessionId, with_values: bool) -> Result<Option<SessionInfo>, Failure> {
-        let read = SessionRead::One { name: name.clone(), with_values };
+    /// Fails in the same cases as [`Self::volume_host`].
+    fn engine(&self) -> Result<&Arc<dyn ContainerEngine>, Failure> {
+        self.volume_host()?;
+        self.core.engine.as_ref().ok_or_else(Failure::no_engine)
+    }
+
+    /// Reads a session's record from its group, without the values of its state.
+    async fn session(&self, name: &SessionId) -> Result<Option<SessionInfo>, Failure> {
+        let read = SessionRead::One { name: name.clone(), with_values: false };
         Ok(self.router.sessions(name.partition(), read).await?.pop())
     }
 
+    async fn session_with_values(&self, name: &SessionId) -> Result<Option<SessionInfo>, Failure> {
+        let read = SessionRead::One { name: name.clone(), with_values: true };
+        Ok(self.router.sessions(name.partition(), read).await?.pop())
+    }
+
+    /// Commits a change to a session's record. A refusal by the log is a failure too.
     async fn change(&self, name: &SessionId, change: SessionChange) -> Result<SessionReply, Failure> {
         Ok(self.router.change_session(name, change).await??)
     }

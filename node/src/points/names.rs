@@ -1,4 +1,6 @@
 //! Lets a volume with `name:` keep that name on a host where it is free.
+//!
+//! Other restored volumes get new names on the engine, since the replaced ones are retained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,15 +21,16 @@ const REMOVED_WITHIN: Duration = Duration::from_secs(45);
 const REMOVAL_POLL: Duration = Duration::from_millis(250);
 
 impl Attempt {
-    /// Creates those of the `staged` volumes that can keep their names. Returns the names of all.
+    /// Creates those of the `staged` volumes that can keep their names. `staged` and the result
+    /// map the names that users gave the volumes to their names on the engine.
     pub(super) async fn keep_names(
         &self,
         source: &Source,
         staged: BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, Failure> {
         let points = &self.points;
-        let mut names =
-            explicit_names(Payload::of(&source.root)?.runs.iter().map(|run| &run.plan.spec.container));
+        let runs = Payload::of(&source.root)?.runs;
+        let mut names = explicit_names(runs.iter().map(|run| &run.plan.spec.container));
         names.retain(|name| staged.contains_key(name));
         let may_keep = self.job.task.may_keep_names(self.job.home, self.job.target);
         if names.is_empty() || !may_keep || !points.router.knows(FormatLevel::V0_26) {
@@ -36,7 +39,7 @@ impl Attempt {
 
         // The volume comes before its record, since the volumes of a failed job are deleted, and
         // one with this name may be somebody else's.
-        let (host, _) = points.host()?;
+        let host = points.volume_host()?;
         let mut created = Vec::new();
         for name in self.without_retained(names).await? {
             let _turn = points.naming.take(name.clone()).await;
@@ -46,6 +49,7 @@ impl Attempt {
                 Err(error) => return Err(error.into()),
             }
         }
+
         match self.report(Report::KeepNames(created)).await? {
             SessionReply::Staged(volumes) => Ok(volumes),
             _ => Err(SessionError::Changed.into()),
@@ -60,9 +64,13 @@ impl Attempt {
         warm: BTreeMap<String, String>,
         trees: &mut Trees,
     ) -> Result<BTreeMap<String, String>, Failure> {
-        let (host, _) = self.points.host()?;
+        let host = self.points.volume_host()?;
         let staged = self.keep_names(source, warm.clone()).await?;
-        for (name, volume) in warm.iter().filter(|(name, volume)| staged.get(*name) != Some(volume)) {
+        for (name, volume) in &warm {
+            let keeps_its_name = staged.get(name) != Some(volume);
+            if !keeps_its_name {
+                continue;
+            }
             // With quotas, a file system may refuse to move a folder between two volumes.
             if let Err(error) = host.swap(volume, name).await {
                 tracing::warn!(volume = name, %error, "cannot use the warm volume, so it is filled anew");
@@ -72,17 +80,21 @@ impl Attempt {
         Ok(staged)
     }
 
-    /// Those of the names that the session does not retain on this node, once the expired volumes
-    /// are gone. Only the keeper removes them, so that no late removal hits a new volume.
+    /// Leaves out the names under which the session retains a volume on this node.
+    ///
+    /// It first waits for the removal of expired volumes. Only the keeper removes them, so that no
+    /// late removal hits a new volume.
     async fn without_retained(&self, mut names: BTreeSet<String>) -> Result<BTreeSet<String>, Failure> {
         let me = self.points.core.me;
         let began = Instant::now();
         loop {
-            let info = self.reread(false).await?;
+            let info = self.reread().await?;
             let mut in_the_way = info.session.retained;
             in_the_way.retain(|old| old.node == me && names.contains(&old.volume));
+
             let has_expired = |old: &Retained| old.until.is_some_and(|until| until <= info.now);
-            if !in_the_way.iter().any(has_expired) || began.elapsed() > REMOVED_WITHIN {
+            let awaits_removal = in_the_way.iter().any(has_expired);
+            if !awaits_removal || began.elapsed() > REMOVED_WITHIN {
                 names.retain(|name| in_the_way.iter().all(|old| old.volume != *name));
                 return Ok(names);
             }

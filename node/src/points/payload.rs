@@ -22,17 +22,27 @@ pub(super) struct SavedRun {
     pub(super) image_content: Added<Option<[u8; 32]>, 2>,
     /// The id of its container's image. `None`: it had no container.
     pub(super) image_id: Option<String>,
-    /// The same in its registry. `None`: it was built on a host.
+    /// The digest of that image in its registry. `None`: it was built on a host.
     pub(super) digest: Option<String>,
 }
 
 impl SavedRun {
+    /// A run of whose image only the name is known.
+    pub(super) fn without_container(plan: RunPlan) -> Self {
+        Self { plan, image_content: None.into(), image_id: None, digest: None }
+    }
+
     /// The name under which the fleet stores the image that its container had.
     pub(super) fn stored_image(&self) -> (ImageReference, Option<ImageOrigin>) {
         let (image, origin) = self.plan.spec.container.stored_image();
-        let digest = self.digest.as_ref().or(self.image_id.as_ref()).filter(|_| origin.is_none());
-        let exact = digest.and_then(|digest| image.with_digest(digest).ok());
-        exact.map_or((image, origin), |exact| (exact, Some(ImageOrigin::Pulled)))
+        // The tag may stand for another image by now, so the digest is better.
+        if origin.is_none()
+            && let Some(digest) = self.digest.as_ref().or(self.image_id.as_ref())
+            && let Ok(exact) = image.with_digest(digest)
+        {
+            return (exact, Some(ImageOrigin::Pulled));
+        }
+        (image, origin)
     }
 
     /// Whether its container had this image, or had none.
@@ -55,27 +65,28 @@ pub(super) struct Payload {
 /// since release 0.21.0.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Application {
-    /// Without points. The services have their secrets, encrypted.
+    /// Its session without points, its project and its runs. Their secrets are encrypted.
     pub(super) entry: CatalogEntry,
-    /// Those whose blobs are in the hidden volume.
+    /// The images whose blobs are in the hidden volume.
     pub(super) images: Vec<SavedImage>,
     /// The files and images that no node had, in words.
     pub(super) lacks: Vec<String>,
 }
 
-fn newer<E>(_: E) -> Failure {
+fn newer_version<E>(_: E) -> Failure {
     Failure::lasting("the point is from a newer version of longshore")
 }
 
 impl Application {
+    /// `None`: the point is from before release 0.21.0.
     pub(super) fn of(root: &Root) -> Result<Option<Self>, Failure> {
-        let (_, used) =
-            codec::decode_first::<Payload>(&root.payload, codec::ENCODED_BYTES_MAX).map_err(newer)?;
-        Some(&root.payload[used..])
-            .filter(|rest| !rest.is_empty())
-            .map(codec::decode)
-            .transpose()
-            .map_err(newer)
+        let (_, payload_len) =
+            codec::decode_first::<Payload>(&root.payload, codec::ENCODED_BYTES_MAX).map_err(newer_version)?;
+        let rest = &root.payload[payload_len..];
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        codec::decode(rest).map(Some).map_err(newer_version)
     }
 }
 
@@ -83,27 +94,36 @@ impl Payload {
     pub(super) fn of(root: &Root) -> Result<Self, Failure> {
         codec::decode_first(&root.payload, codec::ENCODED_BYTES_MAX)
             .map(|(payload, _)| payload)
-            .map_err(newer)
+            .map_err(newer_version)
     }
 
     /// What a restore would discard besides the content of volumes, in words.
     pub(super) fn discards(&self, present: &SessionInfo) -> Vec<String> {
-        let keys =
-            present.values.keys().chain(self.values.keys().filter(|key| !present.values.contains_key(*key)));
-        let keys = keys.filter(|key| present.values.get(*key) != self.values.get(*key));
-        let tagged = |plan: &RunPlan| {
+        let mut discards = Vec::new();
+
+        let removed_keys = self.values.keys().filter(|key| !present.values.contains_key(*key));
+        for key in present.values.keys().chain(removed_keys) {
+            if present.values.get(key) != self.values.get(key) {
+                discards.push(format!("state key {key:?} was changed"));
+            }
+        }
+
+        let tagged_image = |plan: &RunPlan| {
             let image = &plan.spec.container.image;
             image.without_digest().unwrap_or_else(|| image.clone())
         };
-        let runs = plans_of(present).filter_map(|now| {
-            let Some(then) = self.runs.iter().find(|run| run.plan.name() == now.name()) else {
-                return Some(format!("the container {} was added", now.name()));
-            };
-            let image = then.plan.spec.container.image.familiar();
-            (tagged(&then.plan) != tagged(&now))
-                .then(|| format!("the container {} had the image {image}", now.name()))
-        });
-        keys.map(|key| format!("state key {key:?} was changed")).chain(runs).collect()
+        for plan in plans_of(present) {
+            let name = plan.name();
+            match self.runs.iter().find(|saved| saved.plan.name() == name) {
+                None => discards.push(format!("the container {name} was added")),
+                Some(saved) if tagged_image(&saved.plan) != tagged_image(&plan) => {
+                    let image = saved.plan.spec.container.image.familiar();
+                    discards.push(format!("the container {name} had the image {image}"));
+                }
+                Some(_) => {}
+            }
+        }
+        discards
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bincode::Decode;
+use bincode::{Decode, Encode};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_core::{Blob, NodeId, Runtime};
@@ -13,15 +13,17 @@ use longshore_raft::transport::{Lane, TransportError};
 use longshore_volumes::PackInfo;
 
 use super::Points;
-use super::calls::{Call, Digest, Duty, PIECE_BYTES};
+use super::calls::{ByteRange, Call, Digest, Duty, PIECE_BYTES};
 use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
-use super::validate::Restoration;
+use super::validate::{MissingImages, Restoration};
 use crate::wire::{self, Answer, Responder};
 
-/// Time limits of requests that move a pack or check many, of reads, and of all others.
+/// For requests that copy or check packs, or validate a restore.
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
+/// For reads of a piece, and for small requests that wait for a disk or a log.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// For requests that a node answers at once.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// To list or delete millions of files.
 const VOLUME_TIMEOUT: Duration = Duration::from_mins(10);
@@ -41,6 +43,32 @@ impl Responder for Points {
     }
 }
 
+impl Call {
+    fn lane(&self) -> Lane {
+        if matches!(self, Self::Read { .. }) { Lane::Bulk } else { Lane::Control }
+    }
+
+    fn timeout(&self) -> Duration {
+        match self {
+            Self::Read { .. } | Self::Cover(_) | Self::Catalog { .. } => READ_TIMEOUT,
+            Self::Copy { .. } | Self::Missing { .. } | Self::Validate(_) | Self::Check(_) => LONG_TIMEOUT,
+            Self::Summarize { .. } | Self::Delete(_) => VOLUME_TIMEOUT,
+            Self::HasOffered(_)
+            | Self::Stopping(_)
+            | Self::Look { .. }
+            | Self::Room
+            | Self::Gaps { .. }
+            | Self::OneCopies { .. }
+            | Self::Copies { .. } => SHORT_TIMEOUT,
+        }
+    }
+}
+
+/// Encodes the reply to a call that cannot fail.
+fn success<T: Encode>(value: T) -> Bytes {
+    wire::encode_reply(&Ok::<T, Failure>(value))
+}
+
 /// Why a pack could not be copied.
 pub(super) struct NotCopied {
     pub(super) failure: Failure,
@@ -51,54 +79,52 @@ pub(super) struct NotCopied {
 impl Points {
     /// Asks any node, also this one. Failures begin with its name.
     pub(super) async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
-        let (lane, timeout) = match call {
-            Call::Read { .. } => (Lane::Bulk, READ_TIMEOUT),
-            Call::Cover(_) | Call::Catalog { .. } => (Lane::Control, READ_TIMEOUT),
-            Call::Copy { .. } | Call::Missing { .. } | Call::Validate(_) | Call::Check(_) => {
-                (Lane::Control, LONG_TIMEOUT)
-            }
-            Call::Summarize { .. } | Call::Delete(_) => (Lane::Control, VOLUME_TIMEOUT),
-            Call::HasOffered(_)
-            | Call::Stopping(_)
-            | Call::Look { .. }
-            | Call::Room
-            | Call::Gaps { .. }
-            | Call::OneCopies { .. }
-            | Call::Copies { .. } => (Lane::Control, SHORT_TIMEOUT),
-        };
-        let has_died = async {
-            while self.core.is_alive(node) && self.is_member(node) {
-                Runtime::sleep(ALIVE_POLL).await;
-            }
-        };
         let reply = if node == self.core.me {
             Ok(Arc::clone(self).answer_here(call).await)
         } else {
-            let request = async {
-                // A user's command fails without this answer. A job repeats its own steps.
-                if matches!(call, Call::Validate(_) | Call::Summarize { .. } | Call::Delete(_)) {
-                    wire::send_until_answered(&self.transport, node, lane, wire::encode(&call), timeout).await
-                } else {
-                    self.transport.request(node, lane, wire::encode(&call), timeout).await
-                }
-            };
-            tokio::select! {
-                biased;
-                () = has_died => Err("it does not respond".to_owned()),
-                reply = request => reply.map_err(|error| match error {
-                    TransportError::Refused { reason, .. } => reason,
-                    _ => "it does not respond".to_owned(),
-                }),
-            }
+            self.ask_peer(node, &call).await
         };
-        let reply = reply.and_then(|reply| wire::decode_reply::<Result<T, Failure>>(&reply));
-        reply.map_err(Failure::passing).flatten().map_err(|failure| failure.at(&self.name(node)))
+
+        let result = match reply.and_then(|reply| wire::decode_reply::<Result<T, Failure>>(&reply)) {
+            Ok(result) => result,
+            Err(why) => Err(Failure::transient(why)),
+        };
+        result.map_err(|failure| failure.at(&self.name(node)))
     }
 
+    /// Time limits can be minutes, so it also gives up as soon as the node counts as dead.
+    async fn ask_peer(&self, node: NodeId, call: &Call) -> Result<Bytes, String> {
+        let has_died = async {
+            while self.responds(node) {
+                Runtime::sleep(ALIVE_POLL).await;
+            }
+        };
+        let request = async {
+            let message = wire::encode(call);
+            // A user's command fails without this answer. A job repeats its own steps.
+            if matches!(call, Call::Validate(_) | Call::Summarize { .. } | Call::Delete(_)) {
+                wire::send_until_answered(&self.transport, node, call.lane(), message, call.timeout()).await
+            } else {
+                self.transport.request(node, call.lane(), message, call.timeout()).await
+            }
+        };
+
+        tokio::select! {
+            biased;
+            () = has_died => Err("it does not respond".to_owned()),
+            reply = request => reply.map_err(|error| match error {
+                TransportError::Refused { reason, .. } => reason,
+                _ => "it does not respond".to_owned(),
+            }),
+        }
+    }
+
+    /// The bytes that further packs may take on a node.
     pub(super) async fn room_at(self: &Arc<Self>, node: NodeId) -> Result<u64, Failure> {
         self.ask(node, Call::Room).await
     }
 
+    /// Those of `packs` that a node lacks. It keeps the others until `job` has ended.
     pub(super) async fn missing_at(
         self: &Arc<Self>,
         node: NodeId,
@@ -108,6 +134,8 @@ impl Points {
         self.ask(node, Call::Missing { job, packs: packs.to_vec() }).await
     }
 
+    /// Lets `node` copy a pack from one of the nodes `from`. Returns once the pack is durable
+    /// there.
     pub(super) async fn copy_to(
         self: &Arc<Self>,
         node: NodeId,
@@ -118,11 +146,12 @@ impl Points {
         self.ask(node, Call::Copy { job, pack, from }).await
     }
 
+    /// Lets a node read its copy of a pack. Returns whether that is intact.
     pub(super) async fn check_at(self: &Arc<Self>, node: NodeId, pack: PackInfo) -> Result<bool, Failure> {
         self.ask(node, Call::Check(pack)).await
     }
 
-    /// Changes nothing there.
+    /// Asks a node whether it could do a restore. Changes nothing there.
     pub(crate) async fn validate_at(
         self: &Arc<Self>,
         node: NodeId,
@@ -131,6 +160,7 @@ impl Points {
         self.ask(node, Call::Validate(Box::new(restoration))).await
     }
 
+    /// Updates a node's catalog. Returns once the change is durable there.
     pub(super) async fn tell_news(
         self: &Arc<Self>,
         node: NodeId,
@@ -139,6 +169,7 @@ impl Points {
         self.ask(node, Call::Catalog { generation: self.generation(), news }).await
     }
 
+    /// Whether a node has offered its whole catalog to the groups since this recovery.
     pub(super) async fn has_offered_at(
         self: &Arc<Self>,
         node: NodeId,
@@ -154,7 +185,7 @@ impl Points {
             match call {
                 Call::Look { session, duty } => {
                     self.look(session, duty);
-                    wire::encode_reply(&Ok::<_, Failure>(()))
+                    success(())
                 }
                 Call::Room => wire::encode_reply(&blocking(move || store.room()).await),
                 Call::Read { pack, ranges } => {
@@ -164,53 +195,63 @@ impl Points {
                     wire::encode_reply(&blocking(move || store.missing(job, packs)).await)
                 }
                 Call::Copy { job, pack, from } => {
-                    let copied = match blocking(move || store.missing(Some(job), vec![pack])).await {
-                        Ok(missing) if !missing.is_empty() => {
-                            self.copy(pack, &from).await.map_err(|not| not.failure)
-                        }
-                        other => other.map(drop),
-                    };
-                    wire::encode_reply(&copied)
+                    wire::encode_reply(&self.copy_if_missing(job, pack, &from).await)
                 }
-                Call::Check(pack) => {
-                    wire::encode_reply(&blocking(move || Ok::<_, Failure>(store.check(pack))).await)
+                Call::Check(pack) => wire::encode_reply(&self.has_intact(pack).await),
+                Call::Validate(restoration) => {
+                    wire::encode_reply(&self.validate(&restoration, MissingImages::Check).await)
                 }
-                Call::Validate(restoration) => wire::encode_reply(&self.validate(&restoration, false).await),
-                Call::Cover(session) => {
-                    let covered = match session {
-                        Some(session) => self.cover(&session).await,
-                        None => self.leases.check_guard().await.map_err(Failure::from),
-                    };
-                    wire::encode_reply(&covered)
+                Call::Cover(Some(session)) => wire::encode_reply(&self.cover(&session).await),
+                Call::Cover(None) => {
+                    wire::encode_reply(&self.leases.check_guard().await.map_err(Failure::from))
                 }
                 Call::Catalog { generation, news } => {
                     wire::encode_reply(&self.take_news(generation, *news).await)
                 }
-                Call::HasOffered(generation) => {
-                    wire::encode_reply(&Ok::<_, Failure>(self.has_offered(generation).await))
-                }
+                Call::HasOffered(generation) => success(self.has_offered(generation).await),
                 Call::Summarize { project, volume } => {
                     wire::encode_reply(&self.summarize(&project, &volume).await)
                 }
                 Call::Delete(deletion) => wire::encode_reply(&self.delete_here(deletion).await),
                 Call::Stopping(node) => wire::encode_reply(&self.expect_stop_of(node).await),
-                Call::Copies { groups } => wire::encode_reply(&Ok::<_, Failure>(self.copies_of(&groups))),
-                Call::OneCopies { groups } => {
-                    wire::encode_reply(&Ok::<_, Failure>(self.one_copies_of(&groups)))
-                }
-                Call::Gaps { groups } => wire::encode_reply(&Ok::<_, Failure>(self.gaps_of(&groups))),
+                Call::Copies { groups } => success(self.copies_of(&groups)),
+                Call::OneCopies { groups } => success(self.one_copies_of(&groups)),
+                Call::Gaps { groups } => success(self.gaps_of(&groups)),
             }
         })
     }
 
+    /// This node keeps the pack until `job` has ended.
+    async fn copy_if_missing(
+        self: &Arc<Self>,
+        job: JobId,
+        pack: PackInfo,
+        from: &[NodeId],
+    ) -> Result<(), Failure> {
+        let store = Arc::clone(&self.store);
+        let missing = blocking(move || store.missing(Some(job), vec![pack])).await?;
+        if missing.is_empty() {
+            return Ok(());
+        }
+        self.copy(pack, from).await.map_err(|not_copied| not_copied.failure)
+    }
+
+    /// Reads a pack from this node's disk, and compares it with its digest.
+    pub(super) async fn has_intact(&self, pack: PackInfo) -> Result<bool, Failure> {
+        let store = Arc::clone(&self.store);
+        blocking(move || Ok::<_, Failure>(store.check(pack))).await
+    }
+
+    /// Arms a session of this host for automatic failover, or disarms it, as its record demands.
     pub(super) async fn cover(&self, session: &SessionId) -> Result<(), Failure> {
         self.leases.cover(session).await?;
-        // Containers that have ceased to count on the lease get their notes.
+        // The container reconciler notes the containers that no lease covers any more, so that
+        // this host can restart them without a quorum.
         self.expected.look();
         Ok(())
     }
 
-    /// Lets a node cover a session now. `None`: only asks whether its guard runs.
+    /// Lets a node [cover](Self::cover) a session now. `None`: only asks whether its guard runs.
     pub(crate) async fn cover_at(
         self: &Arc<Self>,
         node: NodeId,
@@ -221,15 +262,15 @@ impl Points {
 
     /// Tells a node, which may be this one, that it has something to do. Returns at once.
     pub(crate) fn remind(self: &Arc<Self>, node: NodeId, session: &SessionId, duty: Duty) {
-        let (this, call) = (Arc::clone(self), Call::Look { session: session.clone(), duty });
-        // The group's leader repeats it.
-        Runtime::run_task(
-            "remind a node of a session",
-            async move { drop(this.ask::<()>(node, call).await) },
-        );
+        let this = Arc::clone(self);
+        let call = Call::Look { session: session.clone(), duty };
+        Runtime::run_task("remind a node of a session", async move {
+            // A failure does no harm, since the group's leader repeats the reminder.
+            let _ = this.ask::<()>(node, call).await;
+        });
     }
 
-    async fn read_here(&self, pack: Digest, ranges: Vec<(u32, u32)>) -> Result<Option<Bytes>, Failure> {
+    async fn read_here(&self, pack: Digest, ranges: Vec<ByteRange>) -> Result<Option<Bytes>, Failure> {
         let store = Arc::clone(&self.store);
         match store.read_offered(&pack, &ranges) {
             Some(bytes) => Ok(Some(bytes)),
@@ -242,16 +283,18 @@ impl Points {
         self: &Arc<Self>,
         node: NodeId,
         pack: Digest,
-        ranges: Vec<(u32, u32)>,
+        ranges: Vec<ByteRange>,
     ) -> Result<Option<Bytes>, Failure> {
         if node == self.core.me {
             return self.read_here(pack, ranges).await;
         }
-        let (_turn, mut attempts) = (self.pieces.acquire().await, 1);
+
+        let _slot = self.piece_slots.acquire().await;
+        let mut attempts = 1;
         loop {
             match self.ask::<Option<Blob>>(node, Call::Read { pack, ranges: ranges.clone() }).await {
                 Err(_) if attempts < READ_ATTEMPTS => attempts += 1,
-                read => return Ok(read?.map(|blob| blob.0)),
+                read => return Ok(read?.map(|Blob(bytes)| bytes)),
             }
         }
     }
@@ -263,31 +306,42 @@ impl Points {
         pack: PackInfo,
     ) -> Result<Option<Vec<Bytes>>, Failure> {
         let offsets = stream::iter((0..pack.bytes).step_by(PIECE_BYTES as usize));
-        let reads =
-            offsets.map(|at| self.read_at(node, pack.digest, vec![(at, PIECE_BYTES.min(pack.bytes - at))]));
+        let reads = offsets.map(|offset| {
+            let range = ByteRange { offset, len: PIECE_BYTES.min(pack.bytes - offset) };
+            self.read_at(node, pack.digest, vec![range])
+        });
         let pieces: Vec<Option<Bytes>> = reads.buffered(PIECES_AHEAD).try_collect().await?;
         Ok(pieces.into_iter().collect())
     }
 
     /// Stores a pack from the first of these nodes that has it intact.
     pub(super) async fn copy(self: &Arc<Self>, pack: PackInfo, from: &[NodeId]) -> Result<(), NotCopied> {
-        let mut silent = None;
+        let mut unanswered = None;
         for node in from.iter().filter(|node| self.is_member(**node)) {
+            let pieces = match self.pieces_at(*node, pack).await {
+                Ok(Some(pieces)) => pieces,
+                Ok(None) => continue,
+                Err(failure) => {
+                    unanswered = Some(failure);
+                    continue;
+                }
+            };
+
             let store = Arc::clone(&self.store);
-            match self.pieces_at(*node, pack).await {
-                Ok(Some(pieces)) => match blocking(move || store.put(pack, &pieces)).await {
-                    Ok(true) => return Ok(()),
-                    Ok(false) => tracing::warn!(%node, "a node has a damaged pack of a recovery point"),
-                    Err(failure) => return Err(NotCopied { failure, is_lost: false }),
-                },
-                Ok(None) => {}
-                Err(failure) => silent = Some(failure),
+            match blocking(move || store.put(pack, &pieces)).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => tracing::warn!(%node, "a node has a damaged pack of a recovery point"),
+                Err(failure) => return Err(NotCopied { failure, is_lost: false }),
             }
         }
-        let is_lost = silent.is_none();
-        Err(NotCopied {
-            failure: silent.unwrap_or_else(|| Failure::passing("no holder has one of the packs intact")),
-            is_lost,
+
+        // A node that has not answered may still have the pack.
+        Err(match unanswered {
+            Some(failure) => NotCopied { failure, is_lost: false },
+            None => NotCopied {
+                failure: Failure::transient("no holder has one of the packs intact"),
+                is_lost: true,
+            },
         })
     }
 }

@@ -1,4 +1,8 @@
-//! What a test proves in which services have failed that it excuses.
+//! Decides whether a test of a point is conclusive.
+//!
+//! A test starts an isolated copy, in which some services are bound to fail. Their failure is
+//! *excused*: it does not fail the test. But the test may then have proved nothing about their
+//! data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +19,7 @@ use super::runner::Attempt;
 pub(super) type Failures = BTreeMap<String, String>;
 
 impl Attempt {
+    /// The services that may fail in this job. Only a test has any.
     pub(super) async fn excuses(&self) -> Result<Excuses, Failure> {
         if self.job.task != Task::Test {
             return Ok(Excuses::new());
@@ -23,19 +28,24 @@ impl Attempt {
         Ok(self.contents(&source).await?.excuses)
     }
 
-    /// Call it before a test ends without an error.
+    /// Records whether the excused `failures` make the test inconclusive. Call it before a test
+    /// ends without an error.
     pub(super) async fn note_excused(&self, failures: &Failures, excuses: &Excuses) -> Result<(), Failure> {
-        // An optional service needs no excuse, but may have data.
-        let counts = |name: &String| excuses.get(name) != Some(&Excuse::Dispensable);
-        let reasons =
-            Vec::from_iter(failures.iter().filter(|(name, _)| counts(name)).map(|(_, why)| &why[..]));
+        let mut reasons = Vec::new();
+        for (name, why) in failures {
+            // An optional service needs no excuse, but may have data. So it counts too.
+            if excuses.get(name) != Some(&Excuse::Dispensable) {
+                reasons.push(why.as_str());
+            }
+        }
         let inconclusive = (!reasons.is_empty()).then(|| reasons.join("; "));
         self.points.note_inconclusive(&self.info.session, inconclusive).await
     }
 }
 
 impl Points {
-    /// Fails if the fleet cannot record that yet, so that nothing counts as proved.
+    /// Records why the last test was inconclusive, or that it was not. A fleet that cannot record
+    /// a reason yet gets it as a failure, so that nothing counts as proved.
     pub(super) async fn note_inconclusive(
         self: &Arc<Self>,
         session: &Session,

@@ -1,4 +1,5 @@
-//! Feeds a [`Scanner`] from volumes and from the output of hooks, and sends its packs to the holders.
+//! Feeds a [`Scanner`] from volumes and from the output of hooks, and sends its packs to the
+//! holders.
 
 use std::time::Duration;
 
@@ -19,12 +20,16 @@ const RANGES_MAX: usize = 8;
 const HOOK_SILENCE_MAX: Duration = Duration::from_secs(600);
 /// Bytes of a stream that go to the scanner at a time.
 pub(super) const FEED_BYTES: usize = 1 << 20;
-/// The end of what a hook has printed to standard error, for the log.
+/// Most bytes of a failed hook's output in the log.
 const COMPLAINT_BYTES_MAX: usize = 2_000;
+/// Exit codes for a command that cannot be executed, or is not found.
+const NOT_RUN_CODES: [i64; 2] = [126, 127];
+/// Pieces of a hook's output that wait to be read.
+const OUTPUT_QUEUE: usize = 64;
 
-/// A point in the making.
+/// Turns files into the packs of a new point, and uploads each pack when it is full.
 pub(super) struct Reading<'a> {
-    /// Away while it works on another thread.
+    /// `None` while it works on another thread, and for good if that work is cancelled.
     scanner: Option<Scanner>,
     pub(super) uploader: Uploader,
     pub(super) progress: &'a Progress,
@@ -38,8 +43,39 @@ pub(super) struct Pace {
     pub(super) deadline: Option<Instant>,
 }
 
+/// What a hook has printed.
+#[derive(Default)]
+struct HookOutput {
+    /// The part of the tar that the scanner has not got yet.
+    stdout: Vec<u8>,
+    stderr_tail: Vec<u8>,
+}
+
+impl HookOutput {
+    fn push(&mut self, stream: Stream, bytes: &[u8]) {
+        if stream == Stream::Stdout {
+            self.stdout.extend_from_slice(bytes);
+            return;
+        }
+        self.stderr_tail.extend_from_slice(bytes);
+        let excess = self.stderr_tail.len().saturating_sub(COMPLAINT_BYTES_MAX);
+        self.stderr_tail.drain(..excess);
+    }
+
+    /// The output that explains a failure with this exit code.
+    fn complaint(&self, code: i64) -> &[u8] {
+        // The engine prints to standard output why it cannot run a command.
+        let has_not_run = NOT_RUN_CODES.contains(&code) && self.stderr_tail.is_empty();
+        if has_not_run {
+            &self.stdout[..self.stdout.len().min(COMPLAINT_BYTES_MAX)]
+        } else {
+            &self.stderr_tail
+        }
+    }
+}
+
 fn interrupted() -> Failure {
-    Failure::passing("the point was interrupted")
+    Failure::transient("the point was interrupted")
 }
 
 impl<'a> Reading<'a> {
@@ -55,7 +91,8 @@ impl<'a> Reading<'a> {
         Ok((self.scanner.ok_or_else(interrupted)?, self.uploader))
     }
 
-    /// Does work that blocks, and waits until at most `ahead` packs are under way.
+    /// Runs `work` with the scanner on another thread, and sends the packs that it has filled.
+    /// Returns once at most `ahead` packs are under way.
     pub(super) async fn scan<T: Send + 'static>(
         &mut self,
         ahead: usize,
@@ -68,7 +105,7 @@ impl<'a> Reading<'a> {
         Ok(done?)
     }
 
-    /// Lists the volumes.
+    /// Lists the files that a round has to read.
     pub(super) async fn begin(&mut self, round: Round, doing: &str) -> Result<(), Failure> {
         self.progress.begin(doing, 0);
         let total_bytes = self.scan(AHEAD_AT_REST, |scanner| scanner.begin(round)).await?;
@@ -77,76 +114,83 @@ impl<'a> Reading<'a> {
     }
 
     /// Reads what [`Self::begin`] has listed. Returns false if the deadline came first.
-    pub(super) async fn read(&mut self, Pace { hurries, deadline }: Pace) -> Result<bool, Failure> {
+    ///
+    /// In a hurry, several threads first read ranges of the large files. The scanner reads the
+    /// rest in steps.
+    pub(super) async fn read(&mut self, pace: Pace) -> Result<bool, Failure> {
+        let Pace { hurries, deadline } = pace;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let (at_once, ahead) = if hurries { (cores.min(RANGES_MAX), AHEAD_AT_REST) } else { (1, AHEAD) };
-        let (mut ranges, mut has_ranges) = (FuturesUnordered::new(), true);
-        while deadline.is_none_or(|deadline| Instant::now() <= deadline) {
-            let read = self.scanner()?.read_bytes();
-            self.progress.advance(|progress| progress.done_bytes = read);
-            if has_ranges && ranges.len() < at_once {
+        let ranges_at_once = if hurries { cores.min(RANGES_MAX) } else { 1 };
+        let packs_ahead = if hurries { AHEAD_AT_REST } else { AHEAD };
+        let is_in_time = || deadline.is_none_or(|deadline| Instant::now() <= deadline);
+
+        let mut running = FuturesUnordered::new();
+        let mut has_more_ranges = true;
+        while is_in_time() {
+            let read_bytes = self.scanner()?.read_bytes();
+            self.progress.advance(|progress| progress.done_bytes = read_bytes);
+
+            if has_more_ranges && running.len() < ranges_at_once {
                 // One thread does better with steps, which write straight into the packs.
-                let range =
-                    self.scan(ahead, move |it| if hurries { it.take_range() } else { Ok(None) }).await?;
-                has_ranges = range.is_some();
-                ranges.extend(range.map(|range| Runtime::spawn(Runtime::blocking(move || range.run()))));
-            } else if let Some(result) = ranges.next().await {
-                let result = result.map_err(Failure::passing)??;
-                self.scan(ahead, |scanner| scanner.absorb(result)).await?;
-            } else if !self.scan(ahead, Scanner::step).await? {
-                return Ok(deadline.is_none_or(|deadline| Instant::now() <= deadline));
+                let next = self
+                    .scan(packs_ahead, move |scanner| if hurries { scanner.take_range() } else { Ok(None) });
+                match next.await? {
+                    Some(range) => running.push(Runtime::spawn(Runtime::blocking(move || range.run()))),
+                    None => has_more_ranges = false,
+                }
+            } else if let Some(result) = running.next().await {
+                let result = result.map_err(Failure::transient)??;
+                self.scan(packs_ahead, |scanner| scanner.absorb(result)).await?;
+            } else {
+                let has_more_steps = self.scan(packs_ahead, Scanner::step).await?;
+                if !has_more_steps {
+                    return Ok(is_in_time());
+                }
             }
         }
         Ok(false)
     }
 
-    /// Runs a hook in a container, and puts its tar in the place of a folder of a volume.
+    /// Runs a hook in a container, and puts its tar in the place of `folder` of `volume`.
     /// Returns the names in that folder that the tar leaves out.
     pub(super) async fn take_tar(
         &mut self,
-        (engine, container): (&dyn ContainerEngine, &str),
+        engine: &dyn ContainerEngine,
+        container: &str,
         hook: &TarHook,
-        (volume, folder): (String, String),
+        volume: String,
+        folder: String,
     ) -> Result<Vec<String>, Failure> {
         self.scan(AHEAD, move |scanner| scanner.begin_tar(&volume, folder.as_bytes())).await?;
+
         let spec = ExecSpec { command: hook.command.clone(), user: hook.user.clone(), ..ExecSpec::default() };
-        let ((sink, mut output), mut complaint) = (tokio::sync::mpsc::channel(64), Vec::new());
+        let (sink, mut pieces) = tokio::sync::mpsc::channel(OUTPUT_QUEUE);
         let run = async { Ok(engine.exec(container, &spec, sink).await?) };
         let read = async {
-            let (mut bytes, mut has_ended) = (Vec::new(), false);
-            while !has_ended {
-                let silent = |_| Failure::lasting("it has printed nothing for 10 minutes");
-                match Runtime::timeout(HOOK_SILENCE_MAX, output.recv()).await.map_err(silent)? {
-                    Some(it) if it.stream == Stream::Stdout => bytes.extend_from_slice(&it.bytes),
-                    Some(it) => {
-                        complaint.extend_from_slice(&it.bytes);
-                        complaint.drain(..complaint.len().saturating_sub(COMPLAINT_BYTES_MAX));
-                    }
-                    None => has_ended = true,
-                }
-                // The engine prints there why it cannot run a command, so the exit code comes first.
-                if bytes.len() >= FEED_BYTES {
-                    self.feed_tar(std::mem::take(&mut bytes)).await?;
+            let silent = |_| Failure::lasting("it has printed nothing for 10 minutes");
+            let mut printed = HookOutput::default();
+            while let Some(piece) = Runtime::timeout(HOOK_SILENCE_MAX, pieces.recv()).await.map_err(silent)? {
+                printed.push(piece.stream, &piece.bytes);
+                // A short output may be the engine's error and no tar, so it waits for the exit
+                // code.
+                if printed.stdout.len() >= FEED_BYTES {
+                    self.feed_tar(std::mem::take(&mut printed.stdout)).await?;
                 }
             }
-            Ok(bytes)
+            Ok(printed)
         };
-        let ended: Result<(i64, Vec<u8>), Failure> = futures_util::future::try_join(run, read).await;
-        let (code, rest) = ended?;
+        let ended: Result<(i64, HookOutput), Failure> = futures_util::future::try_join(run, read).await;
+        let (code, printed) = ended?;
+
         if code != 0 {
-            // Every reader of the project sees the reason, and the output may have secrets.
-            let has_not_run = [126, 127].contains(&code) && complaint.is_empty();
-            let output = String::from_utf8_lossy(if has_not_run {
-                &rest[..rest.len().min(COMPLAINT_BYTES_MAX)]
-            } else {
-                &complaint
-            });
+            // The output may have secrets, and every reader of the project sees the error.
+            let output = String::from_utf8_lossy(printed.complaint(code));
             tracing::warn!(container, code, ?output, "the command that prints a tar has failed");
             return Err(Failure::lasting(format!(
                 "it has exited with code {code}; the node's log has its output"
             )));
         }
-        self.feed_tar(rest).await?;
+        self.feed_tar(printed.stdout).await?;
         self.scan(AHEAD, Scanner::end_tar).await
     }
 

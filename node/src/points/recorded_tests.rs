@@ -9,8 +9,8 @@ use longshore_model::partition::CatalogEntry;
 use longshore_model::sessions::{PointId, Session, Task};
 use longshore_volumes::PackInfo;
 
-use super::calls::Call;
-use super::catalog::{CatalogNews, Copy};
+use super::calls::{ByteRange, Call};
+use super::catalog::{CatalogCopy, CatalogNews};
 use super::offsite::CopyFact;
 use super::payload::{Application, Payload, SavedRun};
 use super::{Duty, Failure, Gap, Restoration};
@@ -56,7 +56,8 @@ fn formats_of_points_match_the_records() {
     let entry = CatalogEntry::of_session(Session::named(session.clone()), age);
     let only = CatalogNews::Only { group: GroupId(8), age, names: [session.clone()].into() };
     let archives = [(PointId(job), [[6; 32]].into())].into();
-    let copy = Copy { node: NodeId(510), generation: 511, entry: entry.clone(), pending: None, archives };
+    let copy =
+        CatalogCopy { node: NodeId(510), generation: 511, entry: entry.clone(), pending: None, archives };
     records.check_stored(vec![("catalog.copy", copy)]);
     records.check_standard(vec![("catalog.entry", CatalogNews::Entry(entry.clone()))]);
     records.check_stored(vec![("application", application(entry))]);
@@ -85,7 +86,7 @@ fn formats_of_points_match_the_records() {
         ("delete", Call::Delete(deletion)),
         ("stopping", Call::Stopping(NodeId(516))),
         ("cover", Call::Cover(Some(payload().session))),
-        ("read", Call::Read { pack: pack.digest, ranges: vec![(505, 506)] }),
+        ("read", Call::Read { pack: pack.digest, ranges: vec![ByteRange { offset: 505, len: 506 }] }),
         ("missing", Call::Missing { job: Some(job), packs: vec![pack] }),
         ("copy", Call::Copy { job, pack, from: vec![NodeId(507)] }),
         ("validate", Call::Validate(Box::new(restoration))),
@@ -104,7 +105,7 @@ fn formats_of_points_match_the_records() {
         CopyFact { session: "shop".into(), age_ms: Some(514), proved_ago_ms: Some(515) },
     )]);
     let gap = Gap { session: "shop".into(), what: "what".into(), hint: "hint".into(), is_failure: true };
-    let replies = vec![("gap", Ok(vec![gap])), ("failure", Err(Failure::passing("why")))];
+    let replies = vec![("gap", Ok(vec![gap])), ("failure", Err(Failure::transient("why")))];
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
     let mut with_content = payload();
     with_content.runs[0].image_content = Some([6; 32]).into();
@@ -114,6 +115,6 @@ fn formats_of_points_match_the_records() {
 
 #[test]
 fn reads_beyond_a_piece_are_refused() {
-    let read = Call::Read { pack: [0; 32], ranges: vec![(0, u32::MAX), (0, u32::MAX)] };
+    let read = Call::Read { pack: [0; 32], ranges: vec![ByteRange { offset: 0, len: u32::MAX }; 2] };
     assert!(wire::decode::<Call>(&wire::encode(&read)).unwrap_err().contains("the limit"));
 }

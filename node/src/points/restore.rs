@@ -1,26 +1,39 @@
 //! The steps on the target of a restore or a move: fill new volumes, and switch to them.
 
+use std::collections::BTreeMap;
+
+use longshore_model::operations::RunPlan;
 use longshore_model::projects::{ProjectChange, SavedProject};
 use longshore_model::sessions::*;
 
 use super::contents::Contents;
 use super::failure::Failure;
-use super::filling::fill_volume;
-use super::payload::Payload;
+use super::filling::{VolumeFill, fill_volume};
+use super::payload::{Payload, SavedRun};
 use super::runner::Attempt;
 use super::source::Source;
-use super::validate::Restoration;
-use super::warm::Trees;
+use super::validate::{MissingImages, Restoration};
+use super::warm::{Trees, WarmVolumes};
 use crate::containers::images::Sharing;
 use crate::ports::VolumeError;
 
 /// Most bytes of the state in one command.
 const VALUES_BYTES_MAX: usize = 256 << 10;
 
+/// The volumes that a job fills.
+struct StagedVolumes {
+    /// Their names on the engine, by the names that users gave them.
+    names: BTreeMap<String, String>,
+    /// The files that they have already. `None`: they are new.
+    present: Option<Trees>,
+}
+
 impl Attempt {
-    /// The point that the present step reads.
+    /// The point that the present step reads. A move first reads its draft, which was taken while
+    /// the containers ran, and then its last point.
     pub(super) fn source_point(&self) -> Result<&Point, Failure> {
-        let draft = self.job.draft.as_ref().filter(|_| matches!(self.job.step, Step::Validate | Step::Fill));
+        let reads_draft = matches!(self.job.step, Step::Validate | Step::Fill);
+        let draft = if reads_draft { self.job.draft.as_ref() } else { None };
         draft.or(self.job.source.as_ref()).ok_or_else(|| Failure::lasting("the job has no point"))
     }
 
@@ -30,107 +43,167 @@ impl Attempt {
 
     pub(super) async fn validate(&self) -> Result<Report, Failure> {
         self.progress.begin("checking the point, and pulling its images", 0);
-        let (session, task) = (self.info.session.name.clone(), self.job.task.clone());
-        let restoration =
-            Restoration { session, task, generation: None.into(), point: self.source_point().ok().cloned() };
-        self.points.validate(&restoration, true).await.map(|()| Report::Done)
+        let restoration = Restoration {
+            session: self.info.session.name.clone(),
+            task: self.job.task.clone(),
+            generation: None.into(),
+            point: self.source_point().ok().cloned(),
+        };
+        self.points.validate(&restoration, MissingImages::Pull).await?;
+        Ok(Report::Done)
     }
 
-    /// Writes the point into new volumes, or its differences into those that have the draft or are
-    /// warm.
+    /// Writes the point into new volumes. Volumes that have a move's draft, or are warm, get only
+    /// the differences.
     pub(super) async fn fill(&self) -> Result<Report, Failure> {
-        let ((host, _), is_first) = (self.points.host()?, self.job.step == Step::Fill);
-        longshore_core::mutant!("move-without-the-last-changes" => if !is_first { return Ok(Report::Done) });
+        let host = self.points.volume_host()?;
+        longshore_core::mutant!("move-without-the-last-changes" => if self.job.step != Step::Fill {
+            return Ok(Report::Done);
+        });
         let source = self.points.source(self.source_point()?).await?;
         let contents = self.contents(&source).await?;
-        let names = Vec::from_iter(contents.volumes.values().cloned());
-        let (staged, mut present) = match self.job.draft.as_ref().filter(|_| !is_first) {
-            Some(draft) => {
-                let trees = self.points.source(draft).await?.data_trees().await?;
-                (self.job.staged.clone(), Some(Trees::from_iter(trees)))
-            }
-            None if let Some((warm, mut trees)) = Box::pin(self.take_warm(&names)).await => {
-                (Box::pin(self.keep_names_of_warm(&source, warm, &mut trees)).await?, Some(trees))
-            }
-            None => match self.report(Report::Stage(names)).await? {
-                SessionReply::Staged(volumes) => (Box::pin(self.keep_names(&source, volumes)).await?, None),
-                _ => return Err(SessionError::Changed.into()),
-            },
-        };
-        let is_new = present.is_none();
-        longshore_core::mutant!("skip-the-warm-difference" => if is_first && !is_new { return Ok(Report::Done) });
-        for (name, tree) in source.data_trees().await? {
+        let mut staged = self.stage_volumes(&source, &contents).await?;
+        let are_new = staged.present.is_none();
+        longshore_core::mutant!("skip-the-warm-difference" => if self.job.step == Step::Fill && !are_new {
+            return Ok(Report::Done);
+        });
+
+        for (name, wanted) in source.data_trees().await? {
             let Some(given) = contents.volumes.get(&name) else { continue };
-            let volume = staged.get(given).ok_or(SessionError::Changed)?;
-            // One that has kept its name exists already.
-            let files = if is_new && volume != given {
+            let volume = staged.names.get(given).ok_or(SessionError::Changed)?;
+            // A volume that has kept the name that its user gave it exists already.
+            let files = if are_new && volume != given {
                 host.create(volume, self.info.session.name.as_str()).await?
             } else {
                 host.open(volume).await?
             };
-            // Reading it saves the network, but is slower than decrypting local packs.
+
+            // The volume that is being replaced may have many of the chunks. Reading it saves the
+            // network, but is slower than decrypting local packs.
             let is_holder = self.source_point()?.holder(self.points.core.me).is_some();
-            let former = self.info.session.volumes.get(&name).unwrap_or(&name);
-            let former =
-                if is_new && !is_holder && former != volume { host.open(former).await.ok() } else { None };
-            let present = present.as_mut().and_then(|all| all.remove(&name)).unwrap_or_default();
-            fill_volume((&source, &self.progress), &name, (files, former), (present, tree)).await?;
+            let replaced = self.info.session.volumes.get(&name).unwrap_or(&name);
+            let is_worth_reading = are_new && !is_holder && replaced != volume;
+            let former = if is_worth_reading { host.open(replaced).await.ok() } else { None };
+
+            let present = staged.present.as_mut().and_then(|trees| trees.remove(&name)).unwrap_or_default();
+            fill_volume(&source, &self.progress, VolumeFill { name: &name, files, former, present, wanted })
+                .await?;
         }
-        // No record needs these files before the switch, so a long fill may have outlasted them.
+
+        // No record needs the project's files before the switch. So those that the validation has
+        // fetched may have been deleted during a long fill.
         Box::pin(self.points.provide_project(&source, &contents)).await?;
         Ok(Report::Done)
     }
 
+    /// Chooses the volumes to fill: those with the job's draft, this node's warm ones, or new ones.
+    async fn stage_volumes(&self, source: &Source, contents: &Contents) -> Result<StagedVolumes, Failure> {
+        if self.job.step != Step::Fill
+            && let Some(draft) = &self.job.draft
+        {
+            let trees = self.points.source(draft).await?.data_trees().await?;
+            return Ok(StagedVolumes {
+                names: self.job.staged.clone(),
+                present: Some(Trees::from_iter(trees)),
+            });
+        }
+
+        let given_names = Vec::from_iter(contents.volumes.values().cloned());
+        if let Some(WarmVolumes { names, mut trees }) = Box::pin(self.take_warm(&given_names)).await {
+            let names = Box::pin(self.keep_names_of_warm(source, names, &mut trees)).await?;
+            return Ok(StagedVolumes { names, present: Some(trees) });
+        }
+
+        let SessionReply::Staged(names) = self.report(Report::Stage(given_names)).await? else {
+            return Err(SessionError::Changed.into());
+        };
+        Ok(StagedVolumes { names: Box::pin(self.keep_names(source, names)).await?, present: None })
+    }
+
+    /// Prepares the switch, and returns the report with which the log carries it out.
     pub(super) async fn switch(&self) -> Result<Report, Failure> {
+        // The log has the runs of a retained generation itself.
         if self.job.task == Task::Undo {
             return Ok(Report::Switch(Vec::new()));
         }
         let source = self.points.source(self.source_point()?).await?;
         let payload = Payload::of(&source.root)?;
-        let contents = self.contents(&source).await?;
-        if let Some(project) = contents.project {
+        let Contents { project, runs, volumes, .. } = self.contents(&source).await?;
+        if let Some(project) = project {
             self.stage_project(project).await?;
         }
 
         let mut plans = Vec::new();
-        for mut run in contents.runs {
-            run.plan.spec.container.image = self.points.image_for(&run, Some(Sharing::Alone)).await?;
-            for volume in source.root.data_volumes() {
-                let Some(given) = contents.volumes.get(&volume.name) else { continue };
-                let staged = self.job.staged.get(given).ok_or(SessionError::Changed)?;
-                rename_volume(&mut run.plan.spec.container, given, staged);
-                if volume.files == 0 {
-                    without_copying(&mut run.plan.spec.container, staged);
-                }
-            }
-            plans.push(run.plan);
+        for run in runs {
+            plans.push(self.plan_on_staged_volumes(run, &source, &volumes).await?);
         }
-        let mut values = payload.values.into_iter().filter(|_| self.job.task != Task::Move).peekable();
-        while values.peek().is_some() {
-            let mut bytes = 0;
-            let some = std::iter::from_fn(|| {
-                values
-                    .next_if(|_| bytes < VALUES_BYTES_MAX)
-                    .inspect(|(key, value)| bytes += key.len() + value.len())
-            });
-            self.report(Report::Values(some.collect())).await?;
+        // A move loses nothing, so the session's present state stays.
+        if self.job.task != Task::Move {
+            self.stage_values(payload.values).await?;
         }
-        let (host, _) = self.points.host()?;
-        for volume in self.job.staged.values() {
-            self.points.lifecycle.hosting.note_restored(&self.info.session.name, volume).await?;
-            // No container has it yet, so a prune may have taken it.
-            host.open(volume).await.map_err(|error| match error {
-                VolumeError::Missing(_) => Failure::lasting(error),
-                error => error.into(),
-            })?;
-        }
+
+        self.note_staged_volumes().await?;
         for plan in &plans {
             Box::pin(self.points.lifecycle.hosting.note_restored_files(&plan.spec.container)).await?;
         }
         Ok(Report::Switch(plans))
     }
 
-    /// In a command of its own, since the runs can fill that of the switch.
+    /// A saved run, with the image that its container had and with the new volumes.
+    /// `given_names`: as [`Contents::volumes`].
+    async fn plan_on_staged_volumes(
+        &self,
+        mut run: SavedRun,
+        source: &Source,
+        given_names: &BTreeMap<String, String>,
+    ) -> Result<RunPlan, Failure> {
+        run.plan.spec.container.image = self.points.image_for(&run, Some(Sharing::Alone)).await?;
+        for volume in source.root.data_volumes() {
+            let Some(given) = given_names.get(&volume.name) else { continue };
+            let staged = self.job.staged.get(given).ok_or(SessionError::Changed)?;
+            rename_volume(&mut run.plan.spec.container, given, staged);
+            // The engine would fill an empty volume with the files of the image.
+            if volume.files == 0 {
+                without_copying(&mut run.plan.spec.container, staged);
+            }
+        }
+        Ok(run.plan)
+    }
+
+    /// Gives the log the session's state for the switch, in batches that fit a command.
+    async fn stage_values(&self, values: Values) -> Result<(), Failure> {
+        let mut batch = Values::default();
+        let mut batch_bytes = 0;
+        for (key, value) in values {
+            batch_bytes += key.len() + value.len();
+            batch.insert(key, value);
+            if batch_bytes >= VALUES_BYTES_MAX {
+                self.report(Report::Values(std::mem::take(&mut batch))).await?;
+                batch_bytes = 0;
+            }
+        }
+        if !batch.is_empty() {
+            self.report(Report::Values(batch)).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets this host note the new volumes, and fails if one is gone. No container has them yet,
+    /// so `docker volume prune` may have taken them.
+    async fn note_staged_volumes(&self) -> Result<(), Failure> {
+        let host = self.points.volume_host()?;
+        for volume in self.job.staged.values() {
+            self.points.lifecycle.hosting.note_restored(&self.info.session.name, volume).await?;
+            host.open(volume).await.map_err(|error| match error {
+                VolumeError::Missing(_) => Failure::lasting(error),
+                error => error.into(),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Gives the log the project for the switch. That takes a command of its own, since the runs
+    /// alone can fill the switch's command.
     async fn stage_project(&self, project: SavedProject) -> Result<(), Failure> {
         let change = ProjectChange::Stage { job: self.job.id, project: Box::new(project) };
         let by = self.points.core.me.into();

@@ -3,6 +3,7 @@
 //! Everything that a step needs is in the session's record. So after a crash, or if a report is
 //! lost, the step is simply claimed and done again.
 
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use longshore_model::operations::SessionId;
 use longshore_model::sessions::*;
 
 use super::Points;
-use super::calls::Duty;
+use super::calls::{Duty, RunningDuty, SessionDuty};
 use super::failure::Failure;
 use super::progress::Progress;
 
@@ -20,7 +21,21 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Attempts at the report that ends a step. The work is done again if all fail.
 const LAST_REPORT_ATTEMPTS: u32 = 5;
 
-/// One attempt at a step.
+/// Why a job stops a session's containers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StopFor {
+    /// They start again on the same volumes. Those that a user has paused stay as they are.
+    Point,
+    /// They must not run on these volumes again, so paused ones stop too.
+    Switch,
+}
+
+/// Whether a job is an automatic failover that reads packs and writes volumes.
+pub(super) fn is_copying(job: &DataJob) -> bool {
+    matches!((&job.task, job.step), (Task::AutoFailover { .. }, Step::Validate | Step::Fill))
+}
+
+/// One attempt at a step of a job, by this node.
 pub(super) struct Attempt {
     pub(super) points: Arc<Points>,
     /// The session after the claim.
@@ -30,44 +45,56 @@ pub(super) struct Attempt {
 }
 
 impl Points {
-    /// Starts a task for a duty, or makes the running one look again. So no two overlap.
+    /// Starts a task for a duty, or makes the running one repeat. So no two overlap.
     pub(super) fn look(self: &Arc<Self>, session: SessionId, duty: Duty) {
-        let key = (session, duty);
-        if *self.working.lock().entry(key.clone()).and_modify(|again| *again = true).or_insert(false) {
-            return;
+        let key = SessionDuty { session, duty };
+        match self.running_duties.lock().entry(key.clone()) {
+            Entry::Occupied(mut running) => {
+                running.get_mut().must_repeat = true;
+                return;
+            }
+            Entry::Vacant(vacant) => {
+                vacant.insert(RunningDuty { must_repeat: false });
+            }
         }
+
         let this = Arc::clone(self);
         Runtime::run_task("work for a session", async move {
             loop {
-                let work = async {
-                    match duty {
-                        Duty::Job => Box::pin(this.do_steps(&key.0)).await,
-                        Duty::Keep => Box::pin(this.keep(&key.0)).await,
-                        Duty::Supply => Box::pin(this.supply(&key.0)).await,
-                        Duty::Chore => Box::pin(this.do_chore(&key.0)).await,
-                        Duty::Warm => Box::pin(this.warm_up(&key.0)).await,
-                        Duty::Cover => Box::pin(this.cover(&key.0)).await,
-                    }
-                };
+                let work = this.do_duty(&key.session, duty);
                 if let Some(Err(failure)) = this.stop.run_until_cancelled(work).await {
-                    tracing::debug!(session = %key.0, ?duty, %failure, "cannot work for a session; retrying");
+                    tracing::debug!(session = %key.session, ?duty, %failure, "cannot work for a session; retrying");
                 }
-                let mut working = this.working.lock();
-                if working.remove(&key) != Some(true) || this.stop.is_cancelled() {
+
+                let mut running_duties = this.running_duties.lock();
+                let must_repeat = running_duties.remove(&key).is_some_and(|running| running.must_repeat);
+                if !must_repeat || this.stop.is_cancelled() {
                     return;
                 }
-                working.insert(key.clone(), false);
+                running_duties.insert(key.clone(), RunningDuty { must_repeat: false });
             }
         });
+    }
+
+    async fn do_duty(self: &Arc<Self>, name: &SessionId, duty: Duty) -> Result<(), Failure> {
+        match duty {
+            Duty::Job => Box::pin(self.do_steps(name)).await,
+            Duty::Keep => Box::pin(self.keep(name)).await,
+            Duty::Supply => Box::pin(self.supply(name)).await,
+            Duty::Chore => Box::pin(self.do_offsite_task(name)).await,
+            Duty::Warm => Box::pin(self.warm_up(name)).await,
+            Duty::Cover => Box::pin(self.cover(name)).await,
+        }
     }
 
     /// Works until the job has ended, or its next step belongs to another node.
     async fn do_steps(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
         let mut has_worked = false;
         while let Some(SessionInfo { session: Session { job: Some(job), .. }, now, .. }) =
-            self.session(name, false).await?
+            self.session(name).await?
         {
             if job.node() != self.core.me {
+                // The next node need not wait for the leader's reminder.
                 if has_worked {
                     self.remind(job.node(), name, Duty::Job);
                 }
@@ -77,15 +104,20 @@ impl Points {
                 Runtime::sleep(REPORT_INTERVAL.min(Duration::from_millis(job.not_before.0 - now.0))).await;
                 continue;
             }
-            let _turn = match job.task {
-                Task::Point { reason: PointReason::Policy, .. } => self.scheduled.acquire().await.ok(),
-                _ if super::failover::is_copying(&job) => self.failing_over.acquire().await.ok(),
+
+            // Only the work that the fleet begins by itself has a limit.
+            let _slot = match job.task {
+                Task::Point { reason: PointReason::Policy, .. } => self.scheduled_slots.acquire().await.ok(),
+                _ if is_copying(&job) => self.failover_slots.acquire().await.ok(),
                 _ => None,
             };
+
+            // The job may have changed since the read above, and may again after the claim.
             let claimed = self.change(name, SessionChange::Claim { node: self.core.me }).await?;
-            let Some(info) = self.session(name, false).await? else { break };
+            let Some(info) = self.session(name).await? else { break };
             let is_ours = |job: &DataJob| claimed == SessionReply::Claimed { job: job.id, token: job.token };
             let Some(job) = info.session.job.clone().filter(is_ours) else { continue };
+
             Attempt { points: Arc::clone(self), info, job, progress: Progress::new() }.run().await?;
             has_worked = true;
         }
@@ -94,27 +126,34 @@ impl Points {
 }
 
 impl Attempt {
+    /// Does the step and reports its outcome. Stops early if the job goes on without this attempt.
     async fn run(&self) -> Result<(), Failure> {
-        let (points, job) = (&self.points, &self.job);
+        let Self { points, job, .. } = self;
         let outcome = tokio::select! {
             biased;
             outcome = Box::pin(self.work()) => outcome,
             () = self.until_outdated() => return Ok(()),
         };
+
+        // The step also fails if the log refuses its report.
         let failure = match outcome {
             Ok(report) => self.report_at_last(report).await?.err().map(Failure::from),
             Err(failure) => Some(failure),
         };
         if let Some(failure) = failure {
-            let (session, task) = (&self.info.session.name, job.task.name());
+            let session = &self.info.session.name;
+            let task = job.task.name();
             tracing::warn!(%session, task, step = ?job.step, %failure, "a step of a job has failed");
             let Failure { text: error, may_pass } = failure.at(&points.name(points.core.me));
-            // It is refused only if the job has gone on.
+            // The log refuses this report only if the job has gone on.
             let _ = self.report_at_last(Report::Failed { error, may_pass }).await?;
         }
-        // Containers may have to start again, or to go.
-        for node in job.home.into_iter().filter(|_| job.step != Step::Capture) {
-            points.expected.tell(&points.transport, points.core.me, node, Vec::new());
+
+        // The home may have to start containers again, or to remove them.
+        if job.step != Step::Capture
+            && let Some(home) = job.home
+        {
+            points.expected.tell(&points.transport, points.core.me, home, Vec::new());
         }
         Ok(())
     }
@@ -129,13 +168,14 @@ impl Attempt {
             Step::Spread => self.spread(self.source_point()?).await,
             Step::Validate => self.validate().await,
             Step::Fill | Step::CatchUp => self.fill().await,
-            Step::Stop => self.stop_runs(true).await.map(|_| Report::Done),
+            Step::Stop => self.stop_runs(StopFor::Switch).await.map(|_| Report::Done),
             Step::Fence => self.until_fenced().await,
             Step::Switch => self.switch().await,
             Step::Verify => self.verify().await,
         }
     }
 
+    /// The outer error: the group has not answered. The inner one: its log has refused the report.
     async fn send(&self, report: Report) -> Result<Result<SessionReply, SessionError>, Failure> {
         let change = SessionChange::Report { job: self.job.id, token: self.job.token, report };
         Ok(self.points.router.change_session(&self.info.session.name, change).await?)
@@ -145,19 +185,23 @@ impl Attempt {
         Ok(self.send(report).await??)
     }
 
-    /// A report that has taken effect raises the token, so repeating it changes nothing.
+    /// Sends the report that ends the step, with retries. A report that has taken effect raises the
+    /// job's token, so its repetition is refused as outdated, which counts as success.
     async fn report_at_last(&self, report: Report) -> Result<Result<(), SessionError>, Failure> {
         let mut attempts = 1;
         loop {
             match self.send(report.clone()).await {
-                Err(_) if attempts < LAST_REPORT_ATTEMPTS => attempts += 1,
                 Ok(Ok(_) | Err(SessionError::Outdated)) => return Ok(Ok(())),
-                other => return other.map(|replied| replied.map(drop)),
+                Ok(Err(refusal)) => return Ok(Err(refusal)),
+                Err(_) if attempts < LAST_REPORT_ATTEMPTS => attempts += 1,
+                Err(failure) => return Err(failure),
             }
             Runtime::sleep(REPORT_INTERVAL).await;
         }
     }
 
+    /// Reports the progress until the log refuses that: the job has then ended, or has a newer
+    /// claim.
     async fn until_outdated(&self) {
         loop {
             Runtime::sleep(REPORT_INTERVAL).await;
@@ -167,8 +211,12 @@ impl Attempt {
         }
     }
 
-    /// The present record of the session.
-    pub(super) async fn reread(&self, with_values: bool) -> Result<SessionInfo, Failure> {
-        Ok(self.points.session(&self.info.session.name, with_values).await?.ok_or(SessionError::Unknown)?)
+    /// The present record of the session, without the values of its state.
+    pub(super) async fn reread(&self) -> Result<SessionInfo, Failure> {
+        Ok(self.points.session(&self.info.session.name).await?.ok_or(SessionError::Unknown)?)
+    }
+
+    pub(super) async fn reread_with_values(&self) -> Result<SessionInfo, Failure> {
+        Ok(self.points.session_with_values(&self.info.session.name).await?.ok_or(SessionError::Unknown)?)
     }
 }

@@ -1,5 +1,8 @@
 //! Finds the images that the containers of a point have.
 
+use longshore_core::FormatLevel;
+use longshore_model::image::ImageReference;
+use longshore_model::operations::RunPlan;
 use longshore_model::sessions::SessionInfo;
 
 use super::failure::Failure;
@@ -12,27 +15,40 @@ impl Attempt {
         if self.is_handover() {
             return self.runs_as_in(info.session.newest(), info).await;
         }
-        let (host, engine) = self.points.host()?;
-        let (users, mut runs) = (host.users(&info.volumes()).await?, Vec::new());
+
+        let containers = self.points.volume_host()?.users(&info.volumes()).await?;
+        let mut runs = Vec::new();
         for plan in plans_of(info) {
-            let image_id =
-                users.iter().find(|user| user.name == plan.name()).map(|user| user.image_id.clone());
-            let names = match &image_id {
-                Some(id) => engine.find_image(id).await?.map(|image| image.tags).unwrap_or_default(),
-                None => Vec::new(),
-            };
-            let names =
-                names.iter().filter_map(|name| name.parse::<longshore_model::image::ImageReference>().ok());
-            let mut same = names.filter(|name| name.name() == plan.spec.container.image.name());
-            let digest = same.find_map(|name| name.digest().map(str::to_owned));
-            let mut image_content = None;
-            if digest.is_none() && self.points.core.formats.agreed() >= longshore_core::FormatLevel::V0_16 {
-                let local = engine.inspect_image(&plan.spec.container.image).await?;
-                image_content =
-                    local.filter(|it| image_id.as_ref() == Some(&it.id)).and_then(|it| it.content);
-            }
-            runs.push(SavedRun { plan, image_content: image_content.into(), image_id, digest });
+            let container = containers.iter().find(|container| container.name == plan.name());
+            let image_id = container.map(|container| container.image_id.clone());
+            runs.push(self.identify_image(plan, image_id).await?);
         }
         Ok(runs)
+    }
+
+    /// Finds out how another host can recognise the image with this id: by its digest in a
+    /// registry, or else by its content.
+    async fn identify_image(&self, plan: RunPlan, image_id: Option<String>) -> Result<SavedRun, Failure> {
+        let engine = self.points.engine()?;
+        let named = &plan.spec.container.image;
+
+        let tags = match &image_id {
+            Some(id) => engine.find_image(id).await?.map(|image| image.tags).unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let digest = tags
+            .iter()
+            .filter_map(|tag| tag.parse::<ImageReference>().ok())
+            .filter(|reference| reference.name() == named.name())
+            .find_map(|reference| reference.digest().map(str::to_owned));
+
+        let mut image_content = None;
+        if digest.is_none() && self.points.core.formats.agreed() >= FormatLevel::V0_16 {
+            // The name may stand for another image than the container's by now.
+            let local = engine.inspect_image(named).await?;
+            image_content =
+                local.filter(|local| image_id.as_ref() == Some(&local.id)).and_then(|local| local.content);
+        }
+        Ok(SavedRun { plan, image_content: image_content.into(), image_id, digest })
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::machine::LogTime;
+use longshore_core::membership::MemberStatus;
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::comeback::Subject;
 use longshore_model::control::LeaseState;
@@ -20,13 +21,13 @@ use parking_lot::Mutex;
 use super::Points;
 use super::calls::Duty;
 use super::defaults::awaits_deploy;
-use super::failover::is_copying;
+use super::runner::is_copying;
 use crate::fleet::presence::thresholds::{DOWNTIME_ENDS_AFTER, STEP_ENDS_AFTER};
 use crate::fleet::ring::Replicas;
 
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
-/// Holders and retained volumes are looked at in every so many passes.
-const KEEP_EVERY: u32 = 10;
+/// One in this many passes is a [thorough](Pass::is_thorough) one.
+const THOROUGH_EVERY: u32 = 10;
 /// For this long after any node has returned, homes are reminded of their sessions in every pass.
 const REARM_WITHIN: Duration = Duration::from_secs(5);
 /// A host that has returned has removed its old containers after this time.
@@ -39,7 +40,7 @@ const DRAFT_KEPT_MS: u64 = 24 * 3_600_000;
 /// and one at least.
 const FAILOVERS_IN_FLEET: usize = 32;
 
-/// See the module's docs. One per node.
+/// Looks at every session of the groups that this node leads, once a second. One per node.
 pub(crate) struct Scheduler {
     points: Arc<Points>,
     replicas: Arc<Replicas>,
@@ -52,11 +53,35 @@ pub(crate) struct Scheduler {
 struct Nodes {
     members: BTreeSet<NodeId>,
     draining: BTreeSet<NodeId>,
-    /// Those of them that projects without a schedule leave too.
+    /// The draining nodes that projects without a schedule leave too.
     moving_drains: BTreeSet<NodeId>,
     /// Nodes that are leaving, and dead ones that the ring has replaced.
     lost: BTreeSet<NodeId>,
+    /// Each group's share of [`FAILOVERS_IN_FLEET`].
     failovers_per_group: usize,
+}
+
+impl Nodes {
+    /// Whether a node counts as a holder.
+    fn is_reliable(&self, node: NodeId) -> bool {
+        self.members.contains(&node) && !self.lost.contains(&node)
+    }
+}
+
+/// One pass over one group.
+#[derive(Clone, Copy)]
+struct Pass<'a> {
+    state: &'a PartitionState,
+    now: LogTime,
+    nodes: &'a Nodes,
+    /// It also looks at holders and retained volumes, and reminds homes of unarmed sessions.
+    is_thorough: bool,
+}
+
+/// One change, and the points of a session that need it.
+struct PointsChange {
+    change: PointChange,
+    points: Vec<PointId>,
 }
 
 impl Scheduler {
@@ -66,70 +91,113 @@ impl Scheduler {
 
     /// Runs until the node stops.
     pub(crate) async fn run(self) {
-        for pass in (0..KEEP_EVERY).cycle() {
+        for number in (0..THOROUGH_EVERY).cycle() {
             Runtime::sleep(PASS_INTERVAL).await;
             self.points.note_sightings(&self.replicas);
+
             let mut led = self.replicas.led();
-            let has_target = self.points.core.group.with_state(|state| !state.targets.all.is_empty());
-            let tends_projects = has_target || self.points.has_default_backups() || self.has_drain();
+            let tends_projects = self.tends_all_projects();
             let has_work = |state: &PartitionState| {
-                state.sessions().all().next().is_some() || tends_projects && state.projects().was_used()
+                let has_sessions = state.sessions().all().next().is_some();
+                has_sessions || (tends_projects && state.projects().was_used())
             };
             led.retain(|(_, replica)| replica.with_state(has_work));
             if led.is_empty() {
                 continue;
             }
+
             let nodes = self.look_at_nodes();
             for (_, replica) in led {
                 let now = replica.log_time();
                 replica.with_state(|state| {
-                    let copying = state.sessions().all().filter(|it| it.job.as_ref().is_some_and(is_copying));
-                    let mut room = nodes.failovers_per_group.saturating_sub(copying.count());
-                    for session in state.sessions().all() {
-                        self.points.note_faults(session, state, now);
-                        let failover = self.fail_over(session, state, &mut room, now, pass == 0);
-                        let change = failover.or_else(|| match &session.job {
-                            Some(job) => self.supervise(session, job, state, &nodes),
-                            None => self.save(session, now).or_else(|| self.due(session, state, &nodes, now)),
-                        });
-                        let kept = if pass == 0 { self.keep(session, &nodes, now) } else { Vec::new() };
-                        let others = self.tend(session, state, now);
-                        self.propose(&session.name, change.into_iter().chain(kept).chain(others).collect());
-                    }
-                    let projects = state.projects().all().filter(|_| tends_projects);
-                    for project in projects.filter(|it| state.sessions().get(&it.name).is_none()) {
-                        let unrecorded = Session::named(project.name.clone());
-                        let mut changes = self.tend(&unrecorded, state, now);
-                        changes.extend(self.due(&unrecorded, state, &nodes, now));
-                        self.propose(&project.name, changes);
+                    let pass = Pass { state, now, nodes: &nodes, is_thorough: number == 0 };
+                    self.schedule_sessions(pass);
+                    if tends_projects {
+                        self.schedule_unrecorded_projects(pass);
                     }
                 });
             }
         }
     }
 
-    fn has_drain(&self) -> bool {
-        self.points.core.group.with_state(|state| !state.moving_drains.is_empty())
+    fn schedule_sessions(&self, pass: Pass<'_>) {
+        let sessions = pass.state.sessions();
+        let copying = sessions.all().filter(|session| session.job.as_ref().is_some_and(is_copying)).count();
+        let mut free_failovers = pass.nodes.failovers_per_group.saturating_sub(copying);
+
+        for session in sessions.all() {
+            self.points.note_faults(session, pass.state, pass.now);
+            let mut changes = Vec::from_iter(self.job_change(session, pass, &mut free_failovers));
+            if pass.is_thorough {
+                self.remind_keepers(session, pass);
+                changes.extend(self.holder_changes(session, pass.nodes));
+                changes.extend(forget_volumes_of_former_members(session, pass.nodes));
+            }
+            changes.extend(self.tend(session, pass));
+            self.propose(&session.name, changes);
+        }
     }
 
-    /// What is due besides jobs: the default, chores, a warm standby, and the points of deploys.
-    fn tend(&self, session: &Session, state: &PartitionState, now: LogTime) -> Vec<SessionChange> {
-        let (points, backup) = (&self.points, &session.backup);
+    /// Treats each project whose session has no record yet as if it had an empty one.
+    fn schedule_unrecorded_projects(&self, pass: Pass<'_>) {
+        for project in pass.state.projects().all() {
+            if pass.state.sessions().get(&project.name).is_some() {
+                continue;
+            }
+            let unrecorded = Session::named(project.name.clone());
+            let mut changes = self.tend(&unrecorded, pass);
+            changes.extend(self.due_job(&unrecorded, pass));
+            self.propose(&project.name, changes);
+        }
+    }
+
+    /// The change that begins, redirects or ends the session's job. A failover comes first.
+    fn job_change(
+        &self,
+        session: &Session,
+        pass: Pass<'_>,
+        free_failovers: &mut usize,
+    ) -> Option<SessionChange> {
+        if let Some(change) = self.fail_over(session, pass, free_failovers) {
+            return Some(change);
+        }
+        match &session.job {
+            Some(job) => self.supervise(session, job, pass),
+            None => self.save_set_aside(session, pass.now).or_else(|| self.due_job(session, pass)),
+        }
+    }
+
+    /// Whether even a project whose session has no record can need something: a copy in a target,
+    /// default backups, or a move from a draining host.
+    fn tends_all_projects(&self) -> bool {
+        let control = &self.points.core.group;
+        let has_target = control.with_state(|state| !state.targets.all.is_empty());
+        has_target
+            || self.points.has_default_backups()
+            || control.with_state(|state| !state.moving_drains.is_empty())
+    }
+
+    /// What else is due: default backups, off-site tasks, the points of deploys, a warm standby,
+    /// and the end of an old draft.
+    fn tend(&self, session: &Session, pass: Pass<'_>) -> Vec<SessionChange> {
+        let Pass { state, now, .. } = pass;
+        let points = &self.points;
         if !points.router.knows(FormatLevel::V0_21) {
             return Vec::new();
         }
-        let (runs, project) =
-            (Vec::from_iter(state.operations().stateful(&session.name)), state.projects().get(&session.name));
+        let runs = Vec::from_iter(state.operations().stateful(&session.name));
+        let project = state.projects().get(&session.name);
         let is_away = |node| !points.is_member(node) || points.presence.is_silent_for(node, STEP_ENDS_AFTER);
-        let is_stale = backup.draft.as_ref().is_some_and(|draft| now.0 > draft.taken.0 + DRAFT_KEPT_MS);
-        let changes = [
-            points.tend_default(session, project, &runs, now),
-            points.tend_chores((session, project.is_some()), is_away, now),
-            points.tend_deploys(session, (project, &runs), now),
-            points.tend_standby(session, project, &runs),
-            is_stale.then_some(SessionChange::Backup(BackupChange::DropDraft)),
-        ];
-        changes.into_iter().flatten().collect()
+
+        let mut changes = Vec::new();
+        changes.extend(points.tend_default(session, project, &runs, now));
+        changes.extend(points.tend_offsite_tasks(session, project.is_some(), is_away, now));
+        changes.extend(points.tend_deploys(session, project, &runs, now));
+        changes.extend(points.tend_standby(session, project, &runs));
+        if session.backup.draft.as_ref().is_some_and(|draft| now.0 > draft.taken.0 + DRAFT_KEPT_MS) {
+            changes.push(SessionChange::Backup(BackupChange::DropDraft));
+        }
+        changes
     }
 
     fn is_silent(&self, node: NodeId) -> bool {
@@ -137,106 +205,115 @@ impl Scheduler {
     }
 
     fn look_at_nodes(&self) -> Nodes {
-        let (core, mut nodes) = (&self.points.core, Nodes::default());
-        core.group.with_state(|state| {
+        let mut nodes = Nodes::default();
+        self.points.core.group.with_state(|state| {
             let groups = state.ring.as_ref().map_or(1, |ring| ring.groups().get() as usize);
-            nodes.moving_drains.clone_from(&state.moving_drains);
             nodes.failovers_per_group = FAILOVERS_IN_FLEET.div_ceil(groups);
-            for node in state.membership.members() {
-                nodes.members.insert(node.id);
-                nodes.draining.extend(node.is_draining().then_some(node.id));
-                nodes.lost.extend(
-                    (node.standing != longshore_core::membership::MemberStatus::Active).then_some(node.id),
-                );
+            nodes.moving_drains.clone_from(&state.moving_drains);
+            for member in state.membership.members() {
+                nodes.members.insert(member.id);
+                if member.is_draining() {
+                    nodes.draining.insert(member.id);
+                }
+                if member.standing != MemberStatus::Active {
+                    nodes.lost.insert(member.id);
+                }
             }
         });
-        let silent = nodes.members.iter().filter(|node| self.is_silent(**node));
-        nodes.lost.extend(silent.filter(|node| self.points.router.is_given_up(**node)));
+
+        for &node in &nodes.members {
+            if self.is_silent(node) && self.points.router.is_given_up(node) {
+                nodes.lost.insert(node);
+            }
+        }
         nodes
     }
 
+    /// Commits changes in the background. They are dropped if the session has a proposal under way:
+    /// a later pass finds what is still missing.
     fn propose(&self, session: &SessionId, changes: Vec<SessionChange>) {
         if changes.is_empty() || !self.proposing.lock().insert(session.clone()) {
             return;
         }
-        let (points, proposing, session) =
-            (Arc::clone(&self.points), Arc::clone(&self.proposing), session.clone());
+        let points = Arc::clone(&self.points);
+        let proposing = Arc::clone(&self.proposing);
+        let session = session.clone();
+
         Runtime::run_task("change a session", async move {
             for change in changes {
-                let target = if let SessionChange::Begin(job) = &change { job.target } else { None };
-                match points.change(&session, change).await {
-                    Ok(_) => target.into_iter().for_each(|node| points.remind(node, &session, Duty::Job)),
-                    Err(failure) => tracing::debug!(%session, %failure, "cannot change a session; retrying"),
+                let new_target = if let SessionChange::Begin(job) = &change { job.target } else { None };
+                if let Err(failure) = points.change(&session, change).await {
+                    tracing::debug!(%session, %failure, "cannot change a session; retrying");
+                } else if let Some(node) = new_target {
+                    points.remind(node, &session, Duty::Job);
                 }
             }
             proposing.lock().remove(&session);
         });
     }
 
-    /// `room`: further failovers that the group may begin. `reminds`: also a home that has no lease
-    /// for the session.
+    /// Reminds the home to arm or disarm the session, and returns the change that begins or ends an
+    /// automatic failover. `free_failovers`: how many more the group may begin.
     fn fail_over(
         &self,
         session: &Session,
-        state: &PartitionState,
-        room: &mut usize,
-        now: LogTime,
-        reminds: bool,
+        pass: Pass<'_>,
+        free_failovers: &mut usize,
     ) -> Option<SessionChange> {
         let is_auto = |job: &DataJob| matches!(job.task, Task::AutoFailover { .. });
         if session.failover.is_none() && !session.job.as_ref().is_some_and(is_auto) {
             return None;
         }
-        let runs: Vec<&Kept> = state.operations().stateful(&session.name).collect();
-        if let Some(home) = common_home(&runs).filter(|home| !self.is_silent(*home))
-            && self.must_cover(session, &runs, home, now, reminds)
+
+        let runs: Vec<&Kept> = pass.state.operations().stateful(&session.name).collect();
+        if let Some(home) = common_home(&runs)
+            && !self.is_silent(home)
+            && self.must_cover(session, &runs, home, pass)
         {
             self.points.remind(home, &session.name, Duty::Cover);
         }
-        let failover_view = self.points.failover_view(state.projects().get(&session.name));
-        let change = session.failover_change(&failover_view, &runs, now)?;
+
+        let failover_view = self.points.failover_view(pass.state.projects().get(&session.name));
+        let change = session.failover_change(&failover_view, &runs, pass.now)?;
         if matches!(change, SessionChange::Begin(_)) {
-            *room = room.checked_sub(1)?;
+            if *free_failovers == 0 {
+                return None;
+            }
+            *free_failovers -= 1;
         }
         Some(change)
     }
 
-    fn must_cover(
-        &self,
-        session: &Session,
-        runs: &[&Kept],
-        home: NodeId,
-        now: LogTime,
-        reminds: bool,
-    ) -> bool {
+    /// Whether the home has to arm the session, confirm its lease, or disarm it.
+    fn must_cover(&self, session: &Session, runs: &[&Kept], home: NodeId, pass: Pass<'_>) -> bool {
         let points = &self.points;
-        let needs_lease = points.leases.why_no_lease(session, runs, home, now).is_none();
+        let needs_lease = points.leases.why_no_lease(session, runs, home, pass.now).is_none();
         match points.lease_of(session, home) {
+            // The home leaves an idle epoch by itself, before it starts a container.
             Some((epoch, _)) if is_idle_epoch(epoch) => false,
             Some((_, state)) => state != LeaseState::Open || !needs_lease,
-            None => needs_lease && (reminds || points.presence.since_last_return() < REARM_WITHIN),
+            None => needs_lease && (pass.is_thorough || points.presence.since_last_return() < REARM_WITHIN),
         }
     }
 
-    fn supervise(
-        &self,
-        session: &Session,
-        job: &DataJob,
-        state: &PartitionState,
-        nodes: &Nodes,
-    ) -> Option<SessionChange> {
+    /// Reminds the node that has the job's present step. If that node is gone or has been silent
+    /// for too long, the job gets another target, or else ends.
+    fn supervise(&self, session: &Session, job: &DataJob, pass: Pass<'_>) -> Option<SessionChange> {
+        let Pass { state, nodes, .. } = pass;
         let node = job.node();
+        // The application is down while the job holds its runs.
         let patience = if job.holds_runs { DOWNTIME_ENDS_AFTER } else { STEP_ENDS_AFTER };
         if nodes.members.contains(&node) && !self.points.presence.is_silent_for(node, patience) {
             self.points.remind(node, &session.name, Duty::Job);
             return None;
         }
+
         let runs: Vec<RunPlan> = state.operations().stateful(&session.name).map(RunPlan::of).collect();
         let may_retarget = job.can_retarget() && !runs.is_empty();
         let subject = Subject { session, project: state.projects().get(&session.name), runs: &runs };
         let targets = self.points.targets_of(subject, job.draft.as_ref().or(job.source.as_ref()), job.home);
         Some(match targets.first() {
-            Some(&node) if may_retarget => SessionChange::Retarget { job: job.id, node },
+            Some(&best) if may_retarget => SessionChange::Retarget { job: job.id, node: best },
             _ => SessionChange::Cancel {
                 job: job.id,
                 why: format!("{} does not respond", self.points.name(node)),
@@ -245,7 +322,7 @@ impl Scheduler {
     }
 
     /// Makes a pinned point of writes that a failover has set aside, once their host is back.
-    fn save(&self, session: &Session, now: LogTime) -> Option<SessionChange> {
+    fn save_set_aside(&self, session: &Session, now: LogTime) -> Option<SessionChange> {
         let is_back =
             |node| self.points.is_member(node) && self.points.presence.is_at_work_for(node, SAVE_AFTER);
         let generation = session.unsaved(now).find(|entry| is_back(entry.node))?.generation;
@@ -260,28 +337,28 @@ impl Scheduler {
         Some(SessionChange::BeginWith { generation, request: Box::new(request) })
     }
 
+    /// Whether the session's schedule asks for a point. `stateful`: its runs with volumes.
     fn is_point_due(&self, session: &Session, stateful: &[&Kept], now: LogTime) -> bool {
         let Some(policy) = session.policy else { return false };
         let Some(last) = &session.last_attempt else { return true };
-        let needs_images =
-            |point: &Point| !*point.has_images && self.points.target_of(session, false).is_some();
-        let is_incomplete =
-            session.newest().is_some_and(|it| session.uncovered(it, stateful).is_some() || needs_images(it));
-        let pause_ms =
-            if last.error.is_some() { policy.every_ms.min(POINT_RETRY_MS) } else { policy.every_ms };
-        (is_incomplete && last.error.is_none())
-            || now.0 >= last.began.0 + pause_ms
-            || self.points.is_overdue(session, policy.every_ms, now)
+        let has_failed = last.error.is_some();
+
+        // A point that lacks a volume, or the images for a target, is replaced at once.
+        let is_incomplete = session.newest().is_some_and(|newest| {
+            let lacks_volume = session.uncovered(newest, stateful).is_some();
+            lacks_volume || (!*newest.has_images && self.points.has_target_of_its_own(session))
+        });
+        if is_incomplete && !has_failed {
+            return true;
+        }
+
+        let pause_ms = if has_failed { policy.every_ms.min(POINT_RETRY_MS) } else { policy.every_ms };
+        now.0 >= last.began.0 + pause_ms || self.points.is_overdue(session, policy.every_ms, now)
     }
 
-    /// The job that a session's policy or a drain asks for, if any.
-    fn due(
-        &self,
-        session: &Session,
-        state: &PartitionState,
-        nodes: &Nodes,
-        now: LogTime,
-    ) -> Option<SessionChange> {
+    /// For a session without a job: its expiry, a move from a draining home, or a scheduled point.
+    fn due_job(&self, session: &Session, pass: Pass<'_>) -> Option<SessionChange> {
+        let Pass { state, nodes, now, .. } = pass;
         if session.has_expired(now) && state.sessions().get(&session.name).is_some() {
             return Some(SessionChange::Expire);
         }
@@ -289,75 +366,110 @@ impl Scheduler {
             return None;
         }
         let stateful: Vec<&Kept> = state.operations().stateful(&session.name).collect();
-        let is_last = session.awaits_last_point();
-        // A file's schedule is there before its services.
+        let project = state.projects().get(&session.name);
+
+        // A schedule from a compose file is on record before the file's services run.
         let is_first_deploy = session.points.is_empty()
             && !session.origins().file_keys.is_empty()
-            && state.projects().get(&session.name).is_some_and(|it| awaits_deploy(it, &stateful, now));
-        let is_due = is_last || (!is_first_deploy && self.is_point_due(session, &stateful, now));
-        if !is_due && nodes.draining.is_empty() {
+            && project.is_some_and(|project| awaits_deploy(project, &stateful, now));
+        let needs_point =
+            session.awaits_last_point() || (!is_first_deploy && self.is_point_due(session, &stateful, now));
+        if !needs_point && nodes.draining.is_empty() {
             return None;
         }
-        let runs = || stateful.iter().copied();
-        let of_volumes = runs().next().map(|run| run.copies[0].node);
-        let home =
-            of_volumes.or_else(|| state.projects().get(&session.name).filter(|it| it.has_cache())?.home)?;
-        let is_ready = runs().all(
-            |run| matches!(&run.copies[..], [copy] if copy.node == home && copy.state != CopyState::Starting),
-        );
-        if !(is_ready || is_last) || self.is_silent(home) || !nodes.members.contains(&home) {
-            return None;
-        }
-        let failover_view = self.points.failover_view(state.projects().get(&session.name));
-        let moves = session.moves_in_a_drain(&stateful, nodes.moving_drains.contains(&home));
-        let target = (nodes.draining.contains(&home) && moves && !is_last)
-            .then(|| session.drain_target(&failover_view, &stateful, now));
-        let (target, label) = (target.flatten(), None);
-        let consistency = session.policy.map(|policy| policy.consistency).unwrap_or_default();
-        let task = match target {
-            Some(_) => Task::Move,
-            None => is_due.then_some(Task::Point { reason: PointReason::Policy, label, consistency })?,
+
+        // A project whose only data is in a cache gets points too.
+        let home_of_volumes = stateful.first().map(|run| run.copies[0].node);
+        let home = match home_of_volumes {
+            Some(home) => home,
+            None => project.filter(|project| project.has_cache())?.home?,
         };
-        let (checked, target) =
-            (Some((of_volumes, session.version)), if of_volumes.is_some() { target } else { Some(home) });
+        if !self.can_work_at(home, session, &stateful, nodes) {
+            return None;
+        }
+
+        let move_target = self.drain_target(session, &stateful, home, pass);
+        let task = if move_target.is_some() {
+            Task::Move
+        } else if needs_point {
+            let consistency = session.policy.map(|policy| policy.consistency).unwrap_or_default();
+            Task::Point { reason: PointReason::Policy, label: None, consistency }
+        } else {
+            return None;
+        };
         Some(SessionChange::Begin(Box::new(JobRequest {
             task,
             source: None,
-            target,
+            // Without volumes, the log cannot tell which node is to do the job.
+            target: if home_of_volumes.is_some() { move_target } else { Some(home) },
             is_bounded: false.into(),
             may_retarget: true,
-            checked,
+            checked: Some((home_of_volumes, session.version)),
         })))
     }
 
-    /// Reminds nodes of their duties, and returns changes of holders and retained volumes.
-    fn keep(&self, session: &Session, nodes: &Nodes, now: LogTime) -> Vec<SessionChange> {
-        let holders = session.points.iter().flat_map(|point| &point.holders);
-        let expired = session.retained.iter().filter(|old| old.until.is_some_and(|until| until <= now));
-        let due = holders.filter(|holder| self.points.is_due(holder, now)).map(|holder| holder.node);
-        let due: BTreeSet<NodeId> = due.chain(expired.map(|old| old.node)).collect();
-        for node in due.into_iter().filter(|node| nodes.members.contains(node) && !self.is_silent(*node)) {
-            self.points.remind(node, &session.name, Duty::Keep);
+    /// Whether a job can begin at `home`: that node responds, and has all the runs with volumes.
+    fn can_work_at(&self, home: NodeId, session: &Session, stateful: &[&Kept], nodes: &Nodes) -> bool {
+        let are_runs_settled = stateful.iter().all(|run| match &run.copies[..] {
+            [copy] => copy.node == home && copy.state != CopyState::Starting,
+            _ => false,
+        });
+        // A home that has lost its engine takes a last point, whatever state its runs are in.
+        let is_ready = are_runs_settled || session.awaits_last_point();
+        is_ready && !self.is_silent(home) && nodes.members.contains(&home)
+    }
+
+    /// The node to which the session should move because `home` is draining.
+    fn drain_target(
+        &self,
+        session: &Session,
+        stateful: &[&Kept],
+        home: NodeId,
+        pass: Pass<'_>,
+    ) -> Option<NodeId> {
+        let must_move = pass.nodes.draining.contains(&home)
+            && session.moves_in_a_drain(stateful, pass.nodes.moving_drains.contains(&home));
+        if !must_move || session.awaits_last_point() {
+            return None;
         }
-        let (mut changes, mut candidates) = (Vec::<(PointChange, Vec<PointId>)>::new(), None);
-        for point in &session.points {
-            let Some(change) = self.holder_change(session, point, nodes, &mut candidates) else { continue };
-            match changes.iter_mut().find(|(same, _)| *same == change) {
-                Some((_, points)) => points.push(point.id),
-                None => changes.push((change, vec![point.id])),
+        let failover_view = self.points.failover_view(pass.state.projects().get(&session.name));
+        session.drain_target(&failover_view, stateful, pass.now)
+    }
+
+    /// Reminds the nodes that have to check a point, or to remove an expired volume.
+    fn remind_keepers(&self, session: &Session, pass: Pass<'_>) {
+        let holders = session.points.iter().flat_map(|point| &point.holders);
+        let with_checks =
+            holders.filter(|holder| self.points.is_due(holder, pass.now)).map(|holder| holder.node);
+        let expired = session.retained.iter().filter(|old| old.until.is_some_and(|until| until <= pass.now));
+
+        let due: BTreeSet<NodeId> = with_checks.chain(expired.map(|old| old.node)).collect();
+        for node in due {
+            if pass.nodes.members.contains(&node) && !self.is_silent(node) {
+                self.points.remind(node, &session.name, Duty::Keep);
             }
         }
-        let gone =
-            session.retained.iter().filter(|old| old.until.is_some() && !nodes.members.contains(&old.node));
-        let gone = gone.map(|old| SessionChange::Forget { node: old.node, volume: old.volume.clone() });
+    }
+
+    /// Dismisses and recruits holders. Points that need the same change share one command.
+    fn holder_changes(&self, session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
+        let mut changes: Vec<PointsChange> = Vec::new();
+        let mut candidates = None;
+        for point in &session.points {
+            let Some(change) = self.holder_change(session, point, nodes, &mut candidates) else { continue };
+            match changes.iter_mut().find(|known| known.change == change) {
+                Some(known) => known.points.push(point.id),
+                None => changes.push(PointsChange { change, points: vec![point.id] }),
+            }
+        }
         changes
             .into_iter()
-            .map(|(change, points)| SessionChange::Points { points, change })
-            .chain(gone)
+            .map(|PointsChange { change, points }| SessionChange::Points { points, change })
             .collect()
     }
 
-    /// A lost holder stays on record until others have the point: it may come back.
+    /// The next change of one point's holders. `candidates` keeps the ranking of possible holders
+    /// for the session's other points.
     fn holder_change(
         &self,
         session: &Session,
@@ -365,41 +477,65 @@ impl Scheduler {
         nodes: &Nodes,
         candidates: &mut Option<Vec<NodeId>>,
     ) -> Option<PointChange> {
-        let is_good = |node: &NodeId| nodes.members.contains(node) && !nodes.lost.contains(node);
-        let is_safe = point.complete().filter(is_good).count() >= HOLDERS;
-        let is_spare = |holder: &&Holder| {
-            !nodes.members.contains(&holder.node)
-                || is_safe && (!is_good(&holder.node) || holder.state == HolderState::Copying)
-        };
-        if let Some(holder) = point.holders.iter().find(is_spare) {
-            return Some(PointChange::Dismiss(holder.node));
+        if let Some(node) = spare_holder(point, nodes) {
+            return Some(PointChange::Dismiss(node));
         }
-        let is_full = |node: &NodeId| {
-            let Some(load) = self.points.core.loads.of(*node).map(|seen| seen.load) else { return false };
-            let is_limited = session.has_default_schedule() && point.holder(*node).is_none();
-            let has_newest = session.newest().filter(|newest| newest.holder(*node).is_some());
-            let held = has_newest.map_or(0, |newest| newest.bytes);
-            let room =
-                if is_limited { default_budget(load.disk_free_bytes, held) } else { load.disk_free_bytes };
-            load.disk_bytes > 0 && room < point.bytes
+
+        let can_hold = |holder: &&Holder| {
+            let is_stuck =
+                holder.state == HolderState::Copying && self.lacks_room(holder.node, session, point);
+            nodes.is_reliable(holder.node) && !is_stuck
         };
-        let counts = |holder: &&Holder| {
-            is_good(&holder.node) && !(holder.state == HolderState::Copying && is_full(&holder.node))
-        };
+        let has_enough = point.holders.iter().filter(can_hold).count() >= HOLDERS;
+        let is_list_full = point.holders.len() > HOLDERS + 1;
         let has_source = point.complete().any(|node| !self.is_silent(node));
-        if point.holders.iter().filter(counts).count() >= HOLDERS
-            || point.holders.len() > HOLDERS + 1
-            || !has_source
-        {
+        if has_enough || is_list_full || !has_source {
             return None;
         }
+
+        // The holders of the newest point are preferred, since points share packs.
         let candidates = candidates.get_or_insert_with(|| {
-            let newest: Vec<NodeId> = session.newest().iter().flat_map(|newest| newest.complete()).collect();
-            self.points.holder_candidates(&session.name, session.home, &newest)
+            let preferred: Vec<NodeId> =
+                session.newest().iter().flat_map(|newest| newest.complete()).collect();
+            self.points.holder_candidates(&session.name, session.home, &preferred)
         });
-        candidates
-            .iter()
-            .find(|node| point.holder(**node).is_none() && !is_full(node))
-            .map(|node| PointChange::Recruit(*node))
+        let is_suitable =
+            |node: &NodeId| point.holder(*node).is_none() && !self.lacks_room(*node, session, point);
+        candidates.iter().copied().find(is_suitable).map(PointChange::Recruit)
     }
+
+    /// Whether a node is known to have no room for a point.
+    fn lacks_room(&self, node: NodeId, session: &Session, point: &Point) -> bool {
+        let Some(load) = self.points.core.loads.of(node).map(|seen| seen.load) else { return false };
+        let is_disk_known = load.disk_bytes > 0;
+
+        // Default backups may take only a part of a new holder's disk.
+        let has_budget = session.has_default_schedule() && point.holder(node).is_none();
+        let room = if has_budget {
+            let held = session.newest().filter(|newest| newest.holder(node).is_some());
+            default_budget(load.disk_free_bytes, held.map_or(0, |newest| newest.bytes))
+        } else {
+            load.disk_free_bytes
+        };
+        is_disk_known && room < point.bytes
+    }
+}
+
+/// A holder that a point can do without. A lost holder stays on record until enough others have
+/// the point, since it may come back.
+fn spare_holder(point: &Point, nodes: &Nodes) -> Option<NodeId> {
+    let is_safe = point.complete().filter(|node| nodes.is_reliable(*node)).count() >= HOLDERS;
+    let spare = point.holders.iter().find(|holder| {
+        let has_left = !nodes.members.contains(&holder.node);
+        let is_useless = !nodes.is_reliable(holder.node) || holder.state == HolderState::Copying;
+        has_left || (is_safe && is_useless)
+    });
+    spare.map(|holder| holder.node)
+}
+
+/// A node that has left the fleet cannot report that it has removed its retained volumes.
+fn forget_volumes_of_former_members(session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
+    let gone =
+        session.retained.iter().filter(|old| old.until.is_some() && !nodes.members.contains(&old.node));
+    gone.map(|old| SessionChange::Forget { node: old.node, volume: old.volume.clone() }).collect()
 }

@@ -12,7 +12,7 @@ use longshore_volumes::archive::TarPart;
 use longshore_volumes::{Chunk, Opener, PackInfo, PointKeys, Root, Tree};
 
 use super::Points;
-use super::calls::{PACKS_MAX, PIECE_BYTES, RANGES_MAX};
+use super::calls::{ByteRange, PACKS_MAX, PIECE_BYTES, RANGES_MAX};
 use super::failure::{Failure, blocking};
 
 /// Chunks of trees that are read at a time: about 4 MiB.
@@ -28,132 +28,168 @@ pub(super) struct Source {
     pub(super) stored_root: Bytes,
 }
 
+/// A point's root is stored and copied like one more pack.
 pub(super) fn root_of(point: &Point) -> PackInfo {
-    PackInfo { digest: point.root.0, bytes: point.root.1 }
+    let (digest, bytes) = point.root;
+    PackInfo { digest, bytes }
 }
 
-/// The failure of a node that did not answer, or else damage.
-fn unavailable(silent: Option<Failure>, what: &str) -> Failure {
-    match silent {
-        Some(failure) => Failure::passing(format!("cannot read the point: {failure}")),
+/// Why no holder has provided `what`. It counts as damage only if all holders have answered.
+fn unavailable(unanswered: Option<Failure>, what: &str) -> Failure {
+    match unanswered {
+        Some(failure) => Failure::transient(format!("cannot read the point: {failure}")),
         None => Failure::lasting(format!("the point is damaged: no holder has {what} intact")),
     }
 }
 
 impl Points {
+    /// Opens a point for reading: fetches its root from the first holder that has it intact.
     pub(super) async fn source(self: &Arc<Self>, point: &Point) -> Result<Arc<Source>, Failure> {
         let members = point.holders.iter().map(|holder| holder.node).filter(|node| self.is_member(*node));
         let mut holders: Vec<NodeId> = members.collect();
         holders.sort_by_key(|node| (*node != self.core.me, self.core.peer_state(*node) != PeerState::Alive));
-        let mut silent = None;
+
+        let root_info = root_of(point);
+        let mut unanswered = None;
         for node in holders.clone() {
-            let stored: Bytes = match self.pieces_at(node, root_of(point)).await {
+            let stored_root: Bytes = match self.pieces_at(node, root_info).await {
                 Ok(pieces) => pieces.unwrap_or_default().concat().into(),
                 Err(failure) => {
-                    silent = Some(failure);
+                    unanswered = Some(failure);
                     continue;
                 }
             };
-            if blake3::hash(&stored) == point.root.0 {
-                let keys = self.keys_of(&stored).await?;
-                let root = Root::open(&keys, &stored)?;
-                return Ok(Arc::new(Source {
-                    points: Arc::clone(self),
-                    keys,
-                    holders,
-                    root,
-                    stored_root: stored,
-                }));
+            if blake3::hash(&stored_root) == root_info.digest {
+                let keys = self.keys_of(&stored_root).await?;
+                let root = Root::open(&keys, &stored_root)?;
+                return Ok(Arc::new(Source { points: Arc::clone(self), keys, holders, root, stored_root }));
             }
         }
-        Err(unavailable(silent, "its root"))
+        Err(unavailable(unanswered, "its root"))
     }
 }
 
-/// Chunks of one pack that fit into one reply, by their place in a list.
-fn requests(chunks: &[Chunk], wanted: impl Iterator<Item = usize>) -> Vec<(u32, Vec<usize>)> {
-    let mut by_pack: BTreeMap<u32, Vec<(u32, Vec<usize>)>> = BTreeMap::new();
-    for at in wanted {
-        let (of_pack, stored) = (by_pack.entry(chunks[at].pack).or_default(), chunks[at].stored);
+/// Chunks of one pack that fit into one reply.
+struct ReadRequest {
+    /// The pack's number in the root.
+    pack: u32,
+    /// The places of the chunks in the caller's list.
+    indexes: Vec<usize>,
+    stored_bytes: u32,
+}
+
+impl ReadRequest {
+    fn has_room_for(&self, chunk: &Chunk) -> bool {
+        self.stored_bytes + chunk.stored <= PIECE_BYTES && self.indexes.len() < RANGES_MAX
+    }
+}
+
+/// Divides the `chunks` with the `wanted` indexes into requests.
+fn requests(chunks: &[Chunk], wanted: impl Iterator<Item = usize>) -> Vec<ReadRequest> {
+    let mut by_pack: BTreeMap<u32, Vec<ReadRequest>> = BTreeMap::new();
+    for index in wanted {
+        let chunk = &chunks[index];
+        let of_pack = by_pack.entry(chunk.pack).or_default();
         match of_pack.last_mut() {
-            Some((bytes, places)) if *bytes + stored <= PIECE_BYTES && places.len() < RANGES_MAX => {
-                *bytes += stored;
-                places.push(at);
+            Some(request) if request.has_room_for(chunk) => {
+                request.stored_bytes += chunk.stored;
+                request.indexes.push(index);
             }
-            _ => of_pack.push((stored, vec![at])),
+            _ => of_pack.push(ReadRequest {
+                pack: chunk.pack,
+                indexes: vec![index],
+                stored_bytes: chunk.stored,
+            }),
         }
     }
-    by_pack
-        .into_iter()
-        .flat_map(|(pack, all)| all.into_iter().map(move |(_, places)| (pack, places)))
-        .collect()
+    by_pack.into_values().flatten().collect()
 }
 
-/// Offset and length of chunks; those that follow each other become one range.
-fn ranges(chunks: impl Iterator<Item = Chunk>) -> Vec<(u32, u32)> {
-    let mut ranges: Vec<(u32, u32)> = Vec::new();
+/// Where chunks lie in their pack. Those that follow each other become one range.
+fn ranges(chunks: impl Iterator<Item = Chunk>) -> Vec<ByteRange> {
+    let mut ranges: Vec<ByteRange> = Vec::new();
     for chunk in chunks {
         match ranges.last_mut() {
-            Some((offset, len)) if *offset + *len == chunk.offset => *len += chunk.stored,
-            _ => ranges.push((chunk.offset, chunk.stored)),
+            Some(last) if last.offset + last.len == chunk.offset => last.len += chunk.stored,
+            _ => ranges.push(ByteRange { offset: chunk.offset, len: chunk.stored }),
         }
     }
     ranges
 }
 
 impl Source {
-    /// The plain bytes of some megabytes of chunks.
+    /// Fetches and decrypts chunks, some megabytes at most. Each holder is asked only for those
+    /// that the holders before it have not provided intact.
     pub(super) async fn read(&self, chunks: Vec<Chunk>) -> Result<Vec<Vec<u8>>, Failure> {
-        let (chunks, mut silent) = (Arc::new(chunks), None);
+        let chunks = Arc::new(chunks);
         let mut plain: Vec<Option<Vec<u8>>> = vec![None; chunks.len()];
+        let mut unanswered = None;
         for node in &self.holders {
-            let wanted = requests(&chunks, (0..chunks.len()).filter(|at| plain[*at].is_none()));
+            let wanted = requests(&chunks, (0..chunks.len()).filter(|index| plain[*index].is_none()));
             if wanted.is_empty() {
                 break;
             }
-            let reads = wanted.iter().map(|(pack, places)| {
-                let digest = self.root.packs.get(pack).map_or([0; 32], |pack| pack.digest);
-                self.points.read_at(*node, digest, ranges(places.iter().map(|at| chunks[*at])))
+
+            let reads = wanted.iter().map(|request| {
+                // No holder has the digest of zeros, so a pack that the root lacks counts as
+                // damage.
+                let digest = self.root.packs.get(&request.pack).map_or([0; 32], |pack| pack.digest);
+                self.points.read_at(*node, digest, ranges(request.indexes.iter().map(|index| chunks[*index])))
             });
             let replies = join_all(reads).await;
-            silent = replies.iter().find_map(|reply| reply.as_ref().err().cloned()).or(silent);
-            let (chunks, mut opener) = (Arc::clone(&chunks), Opener::new(&self.keys));
+            if let Some(failure) = replies.iter().find_map(|reply| reply.as_ref().err()) {
+                unanswered = Some(failure.clone());
+            }
+
+            let chunks = Arc::clone(&chunks);
+            let mut opener = Opener::new(&self.keys);
             plain = blocking(move || {
-                for ((_, places), reply) in wanted.into_iter().zip(replies) {
+                for (request, reply) in wanted.into_iter().zip(replies) {
+                    // A chunk that is missing, cut or damaged does not open, and so stays wanted.
                     let mut rest = reply.ok().flatten().unwrap_or_default();
-                    for at in places {
-                        let stored = rest.split_to(rest.len().min(chunks[at].stored as usize));
-                        plain[at] = opener.open(&chunks[at], &stored).ok();
+                    for index in request.indexes {
+                        let stored = rest.split_to(rest.len().min(chunks[index].stored as usize));
+                        plain[index] = opener.open(&chunks[index], &stored).ok();
                     }
                 }
                 Ok::<_, Failure>(plain)
             })
             .await?;
         }
-        plain.into_iter().collect::<Option<_>>().ok_or_else(|| unavailable(silent, "one of its chunks"))
+        plain.into_iter().collect::<Option<_>>().ok_or_else(|| unavailable(unanswered, "one of its chunks"))
     }
 
-    /// One for each of the root's volumes.
+    /// The list of files of each of the root's volumes.
     pub(super) async fn trees(&self) -> Result<Vec<Tree>, Failure> {
         let mut bytes = Vec::new();
         for chunks in self.root.trees.chunks(TREE_CHUNKS) {
-            self.read(chunks.to_vec()).await?.into_iter().for_each(|chunk| bytes.extend(chunk));
+            for chunk in self.read(chunks.to_vec()).await? {
+                bytes.extend(chunk);
+            }
         }
         blocking(move || Tree::decode_all(&bytes)).await
     }
 
-    /// Those of the volumes with data, by name.
+    /// The list of files of the hidden volume, which has images, mounted files and caches.
+    pub(super) async fn hidden_tree(&self) -> Result<Tree, Failure> {
+        let (_, hidden) = self.root.split_trees(self.trees().await?);
+        Ok(hidden)
+    }
+
+    /// The name and the list of files of each volume with data.
     pub(super) async fn data_trees(&self) -> Result<Vec<(String, Tree)>, Failure> {
         let (trees, _) = self.root.split_trees(self.trees().await?);
         Ok(self.root.data_volumes().iter().map(|volume| volume.name.clone()).zip(trees).collect())
     }
 
-    /// Some megabytes of a file or of a tar.
+    /// Joins parts of a file or of a tar, some megabytes at most. Fetches those that are chunks.
     pub(super) async fn read_parts(&self, parts: Vec<TarPart>) -> Result<Bytes, Failure> {
-        let chunks = parts
-            .iter()
-            .filter_map(|part| if let TarPart::Chunk(chunk) = part { Some(*chunk) } else { None });
+        let chunks = parts.iter().filter_map(|part| match part {
+            TarPart::Chunk(chunk) => Some(*chunk),
+            TarPart::Bytes(_) => None,
+        });
         let mut contents = self.read(chunks.collect()).await?.into_iter();
+
         let bytes = parts.into_iter().map(|part| match part {
             TarPart::Bytes(bytes) => bytes,
             TarPart::Chunk(_) => contents.next().unwrap_or_default(),
@@ -161,11 +197,11 @@ impl Source {
         Ok(bytes.collect::<Vec<_>>().concat().into())
     }
 
-    /// As [`Self::pack`], in one piece.
+    /// As [`Self::pack`], in one piece. Tries this node's disk first.
     pub(super) async fn whole_pack(&self, pack: PackInfo) -> Result<Bytes, Failure> {
         let store = Arc::clone(&self.points.store);
         let read = move || {
-            let bytes = store.read(pack.digest, &[(0, pack.bytes)]).ok().flatten();
+            let bytes = store.read(pack.digest, &[ByteRange::all_of(pack)]).ok().flatten();
             Ok::<_, Failure>(bytes.filter(|bytes| blake3::hash(bytes) == pack.digest))
         };
         match blocking(read).await? {
@@ -174,39 +210,50 @@ impl Source {
         }
     }
 
-    /// A whole pack that matches its digest.
+    /// The pieces of a whole pack, from the first holder whose copy matches the digest.
     pub(super) async fn pack(&self, pack: PackInfo) -> Result<Vec<Bytes>, Failure> {
-        let mut silent = None;
+        let mut unanswered = None;
         for node in &self.holders {
-            let pieces = self.points.pieces_at(*node, pack).await.map_err(|failure| silent = Some(failure));
-            let Ok(Some(pieces)) = pieces else { continue };
-            let checked = blocking(move || {
+            let pieces = match self.points.pieces_at(*node, pack).await {
+                Ok(Some(pieces)) => pieces,
+                Ok(None) => continue,
+                Err(failure) => {
+                    unanswered = Some(failure);
+                    continue;
+                }
+            };
+
+            let if_intact = blocking(move || {
                 let mut hasher = blake3::Hasher::new();
-                pieces.iter().for_each(|piece| _ = hasher.update(piece));
+                for piece in &pieces {
+                    hasher.update(piece);
+                }
                 Ok::<_, Failure>((hasher.finalize() == pack.digest).then_some(pieces))
             });
-            if let Some(pieces) = checked.await? {
+            if let Some(pieces) = if_intact.await? {
                 return Ok(pieces);
             }
         }
-        Err(unavailable(silent, "one of its packs"))
+        Err(unavailable(unanswered, "one of its packs"))
     }
 
     /// Fails unless each pack is on some holder. Reads none of them.
     pub(super) async fn check_presence(&self) -> Result<(), Failure> {
         let all: Vec<PackInfo> = self.root.packs.values().copied().collect();
-        for some in all.chunks(PACKS_MAX) {
-            let (mut packs, mut silent) = (some.to_vec(), None);
+        for batch in all.chunks(PACKS_MAX) {
+            let mut not_found = batch.to_vec();
+            let mut unanswered = None;
             for node in &self.holders {
-                if !packs.is_empty() {
-                    match self.points.missing_at(*node, None, &packs).await {
-                        Ok(missing) => packs = missing,
-                        Err(failure) => silent = Some(failure),
-                    }
+                if not_found.is_empty() {
+                    break;
+                }
+                match self.points.missing_at(*node, None, &not_found).await {
+                    Ok(missing) => not_found = missing,
+                    Err(failure) => unanswered = Some(failure),
                 }
             }
-            if !packs.is_empty() {
-                return Err(unavailable(silent, "one of its packs"));
+            if !not_found.is_empty() {
+                return Err(unavailable(unanswered, "one of its packs"));
             }
         }
         Ok(())

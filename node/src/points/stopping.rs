@@ -1,19 +1,20 @@
 //! Stops the containers of a session for a job, and keeps them stopped.
 //!
-//! The log holds the runs, so no verdict lets the container reconciler start them. It may still
-//! have a verdict from just before. So the containers are also reserved here until any such verdict
-//! has expired.
+//! The container reconciler starts a container only on a *verdict*: an answer of the run's group
+//! that the container should run. While the job holds the runs in the log, there is no new verdict.
+//! But the reconciler may still have one from just before. So the containers are also reserved on
+//! this node until any such verdict has expired.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use longshore_core::{Instant, Runtime};
-use longshore_model::sessions::{Report, SessionInfo};
+use longshore_model::sessions::{Report, SessionInfo, Step};
 
 use super::Points;
 use super::failure::Failure;
-use super::runner::Attempt;
+use super::runner::{Attempt, StopFor};
 use crate::containers::engines::{Reserved, VERDICT_TIMEOUT};
 use crate::docker::{ContainerState, VolumeUser};
 
@@ -21,7 +22,8 @@ use crate::docker::{ContainerState, VolumeUser};
 const BUSY_MAX: Duration = Duration::from_secs(30);
 const BUSY_POLL: Duration = Duration::from_millis(100);
 
-/// Containers that a job has stopped.
+/// Containers that a job has stopped. After it is dropped, and old verdicts have expired, the
+/// container reconciler may touch them again.
 pub(super) struct Stopped {
     points: Arc<Points>,
     /// Those that ran before.
@@ -32,12 +34,16 @@ pub(super) struct Stopped {
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        let (points, reserved) = (Arc::clone(&self.points), std::mem::take(&mut self.reserved));
-        let (containers, until) = (std::mem::take(&mut self.containers), self.verdicts_expire);
+        let points = Arc::clone(&self.points);
+        let reserved = std::mem::take(&mut self.reserved);
+        let containers = std::mem::take(&mut self.containers);
+        let until = self.verdicts_expire;
         Runtime::run_task("release stopped containers", async move {
             Runtime::sleep_until(until).await;
             // Their exit with code 0 does not mean that they have completed.
-            containers.iter().for_each(|id| points.expected.was_stopped(id));
+            for id in &containers {
+                points.expected.was_stopped(id);
+            }
             drop(reserved);
             points.expected.look();
         });
@@ -61,52 +67,76 @@ pub(super) fn check_strangers(info: &SessionInfo, users: &[VolumeUser]) -> Resul
 }
 
 impl Attempt {
-    /// `with_paused`: also those that a user has paused.
-    pub(super) async fn stop_runs(&self, with_paused: bool) -> Result<Stopped, Failure> {
-        let ((host, _), deadline) = (self.points.host()?, Instant::now() + BUSY_MAX);
+    /// Holds the session's runs in the log, and stops their containers on this host.
+    pub(super) async fn stop_runs(&self, purpose: StopFor) -> Result<Stopped, Failure> {
+        let host = self.points.volume_host()?;
+        let deadline = Instant::now() + BUSY_MAX;
         self.progress.begin("stopping the containers", 0);
+        self.hold_runs(deadline).await?;
+
+        let mut stopped = Stopped {
+            points: Arc::clone(&self.points),
+            containers: Vec::new(),
+            reserved: Vec::new(),
+            verdicts_expire: Instant::now() + VERDICT_TIMEOUT + BUSY_POLL,
+        };
+        let info = self.reread().await?;
+        let volumes = info.volumes();
+        for user in host.users(&volumes).await? {
+            if info.has_container(&user.name) {
+                stopped.reserved.push(self.reserve(&user.id, deadline).await?);
+            }
+        }
+
+        if purpose == StopFor::Switch {
+            // Otherwise this host would restart them by itself if their group fell silent.
+            let users = host.users(&volumes).await?;
+            self.points.leases.forget_wanted(|id| users.iter().any(|user| user.id == *id)).await?;
+        }
+
+        let users = host.users(&volumes).await?;
+        if self.job.step != Step::Verify {
+            check_strangers(&info, &users)?;
+        }
+        let must_stop = |user: &VolumeUser| {
+            let stays_paused = purpose == StopFor::Point && user.state == ContainerState::Paused;
+            user.state.is_up() && !stays_paused && info.has_container(&user.name)
+        };
+        stopped.containers = users.into_iter().filter(must_stop).map(|user| user.id).collect();
+        try_join_all(stopped.containers.iter().map(|id| self.points.lifecycle.suspend(id))).await?;
+
+        match host.users(&volumes).await?.into_iter().find(must_stop) {
+            Some(user) => Err(Failure::transient(format!("the container {} runs again", user.name))),
+            None => Ok(stopped),
+        }
+    }
+
+    /// Retries, since the log refuses the hold while a container is being started.
+    async fn hold_runs(&self, deadline: Instant) -> Result<(), Failure> {
         while let Err(failure) = self.report(Report::Hold(true)).await {
             if !failure.may_pass || Instant::now() > deadline {
                 return Err(failure);
             }
             Runtime::sleep(BUSY_POLL).await;
         }
-        let (points, verdicts_expire) =
-            (Arc::clone(&self.points), Instant::now() + VERDICT_TIMEOUT + BUSY_POLL);
-        let mut stopped = Stopped { points, containers: Vec::new(), reserved: Vec::new(), verdicts_expire };
-        let info = self.reread(false).await?;
-        let volumes = info.volumes();
-        for user in host.users(&volumes).await?.iter().filter(|user| info.has_container(&user.name)) {
-            loop {
-                match self.points.expected.reserve(&user.id) {
-                    Some(reserved) => break stopped.reserved.push(reserved),
-                    None if Instant::now() > deadline => return Err(Failure::passing("a container is busy")),
-                    None => Runtime::sleep(BUSY_POLL).await,
-                }
+        Ok(())
+    }
+
+    /// Waits until the container reconciler is done with a container, and keeps it away.
+    async fn reserve(&self, container: &str, deadline: Instant) -> Result<Reserved, Failure> {
+        loop {
+            if let Some(reserved) = self.points.expected.reserve(container) {
+                return Ok(reserved);
             }
-        }
-        if with_paused {
-            let users = host.users(&volumes).await?;
-            self.points.leases.forget_wanted(|id| users.iter().any(|user| user.id == *id)).await?;
-        }
-        let must_stop =
-            |user: &VolumeUser| user.state.is_up() && (with_paused || user.state != ContainerState::Paused);
-        let users = host.users(&volumes).await?;
-        if self.job.step != longshore_model::sessions::Step::Verify {
-            check_strangers(&info, &users)?;
-        }
-        let running = |users: Vec<VolumeUser>| {
-            users.into_iter().filter(|user| must_stop(user) && info.has_container(&user.name))
-        };
-        stopped.containers = running(users).map(|user| user.id).collect();
-        try_join_all(stopped.containers.iter().map(|id| self.points.lifecycle.suspend(id))).await?;
-        match running(host.users(&volumes).await?).next() {
-            Some(user) => Err(Failure::passing(format!("the container {} runs again", user.name))),
-            None => Ok(stopped),
+            if Instant::now() > deadline {
+                return Err(Failure::transient("a container is busy"));
+            }
+            Runtime::sleep(BUSY_POLL).await;
         }
     }
 
-    /// If this fails, the container reconciler starts them once the hold has ended.
+    /// Ends the hold, and starts the containers. If this fails, the container reconciler starts
+    /// them once the hold has ended.
     pub(super) async fn start_again(&self, mut stopped: Stopped) -> Result<(), Failure> {
         self.report(Report::Hold(false)).await?;
         try_join_all(stopped.containers.iter().map(|id| self.points.lifecycle.resume(id))).await?;

@@ -10,19 +10,24 @@ use super::Points;
 use super::calls::Call;
 use super::failure::Failure;
 
-/// The unit allows the whole stop 60 s, and a shutdown must not seem to hang.
+/// The systemd unit allows the whole stop 60 s, and a shutdown must not seem to hang.
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Points {
-    /// Call it while the node still takes part in all groups.
+    /// Suspends automatic failover for this node's sessions, and tells the other nodes with leases
+    /// that its vote is about to go. Call it while the node still takes part in all groups.
     pub(crate) async fn prepare_stop(self: &Arc<Self>) {
         let me = self.core.me;
-        let mut holders = self.leases.other_holders();
-        holders.retain(|_| self.router.knows(FormatLevel::V0_27));
-        let told = join_all(holders.into_iter().map(|node| self.ask::<()>(node, Call::Stopping(me))));
-        let suspended = Runtime::timeout(SUSPEND_TIMEOUT, self.leases.suspend_for_a_stop());
+        let mut lease_holders = self.leases.other_holders();
+        if !self.router.knows(FormatLevel::V0_27) {
+            lease_holders.clear();
+        }
+        let telling =
+            join_all(lease_holders.into_iter().map(|node| self.ask::<()>(node, Call::Stopping(me))));
+        let suspending = Runtime::timeout(SUSPEND_TIMEOUT, self.leases.suspend_for_a_stop());
 
-        if !matches!(join(suspended, told).await.0, Ok(Ok(()))) {
+        let (suspended, _) = join(suspending, telling).await;
+        if !matches!(suspended, Ok(Ok(()))) {
             tracing::warn!(
                 "cannot suspend automatic failover, since no majority answers; if the other hosts return before \
                  this one, its projects fail over after their wait; `longshore project set NAME --failover manual` \
@@ -31,6 +36,7 @@ impl Points {
         }
     }
 
+    /// Disarms this node's sessions that would have no majority for a failover without `node`.
     pub(super) async fn expect_stop_of(&self, node: NodeId) -> Result<(), Failure> {
         self.leases.expect_stop_of(node).await?;
         self.expected.look();

@@ -14,7 +14,7 @@ use longshore_storage::{Disk, MinFreeSpace};
 use longshore_volumes::{PACK_BYTES_MAX, Pack, PackInfo};
 use parking_lot::Mutex;
 
-use super::calls::Digest;
+use super::calls::{ByteRange, Digest};
 use super::failure::Failure;
 
 /// Subfolder of the data folder.
@@ -23,29 +23,56 @@ const FOLDER: &str = "points";
 const SETTLE_PART: u32 = 60;
 
 /// Time since the store was made.
-pub(super) type Moment = Duration;
+pub(super) type StoreTime = Duration;
 
 /// What a holder must keep, according to all groups.
 pub(super) struct Needs {
     /// Before the first group was asked.
-    pub(super) as_of: Moment,
+    pub(super) as_of: StoreTime,
     pub(super) packs: BTreeSet<Digest>,
     pub(super) jobs: BTreeSet<JobId>,
 }
 
+/// The packs that an unfinished job has stored here, or counts on.
 #[derive(Default)]
-struct State {
-    offered: BTreeMap<Digest, Weak<Pack>>,
-    /// What unfinished jobs have stored or counted on, and when they last did.
-    of_jobs: BTreeMap<JobId, (Moment, BTreeSet<Digest>)>,
-    /// Packs of points that clients are sending.
-    arriving: Vec<Weak<Vec<Digest>>>,
-    last_needed: BTreeMap<Digest, Moment>,
-    /// When each pack was last found intact. `None`: it is damaged.
-    checked: BTreeMap<Digest, Option<Moment>>,
+struct JobPacks {
+    last_asked: StoreTime,
+    packs: BTreeSet<Digest>,
 }
 
-/// See the module's docs. The folder is made when the first pack arrives.
+/// The result of the last check of a pack.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Check {
+    Intact { at: StoreTime },
+    Damaged,
+}
+
+#[derive(Default)]
+struct State {
+    /// New packs in memory, which their holders are about to copy.
+    offered: BTreeMap<Digest, Weak<Pack>>,
+    of_jobs: BTreeMap<JobId, JobPacks>,
+    /// Packs of points that clients are sending.
+    arriving: Vec<Weak<Vec<Digest>>>,
+    /// A pack's grace period counts from this time.
+    last_needed: BTreeMap<Digest, StoreTime>,
+    checked: BTreeMap<Digest, Check>,
+}
+
+impl State {
+    /// The packs that unfinished jobs and imports need. Forgets those that have ended.
+    fn packs_in_progress(&mut self, needs: &Needs) -> Vec<Digest> {
+        // A job that has begun during the survey may be missing from its result.
+        self.of_jobs.retain(|job, of_job| needs.jobs.contains(job) || of_job.last_asked >= needs.as_of);
+        self.arriving.retain(|packs| packs.strong_count() > 0);
+
+        let of_jobs = self.of_jobs.values().flat_map(|of_job| of_job.packs.iter().copied());
+        let arriving = self.arriving.iter().filter_map(Weak::upgrade).flat_map(|packs| packs.to_vec());
+        of_jobs.chain(arriving).collect()
+    }
+}
+
+/// Stores, checks and deletes this node's packs. Its folder is made when the first pack arrives.
 pub(super) struct PackStore {
     disk: Arc<dyn Disk>,
     limits: BlobLimits,
@@ -66,16 +93,29 @@ impl AsRef<[u8]> for SharedPack {
 
 impl PackStore {
     pub(super) fn new(disk: Arc<dyn Disk>, floor: MinFreeSpace, grace: Duration) -> Self {
-        let (one_bytes, all_bytes) = (PACK_BYTES_MAX as u64, u64::MAX / 4);
-        let limits = BlobLimits { one_bytes, all_bytes, keep: grace, settle: grace / SETTLE_PART, floor };
-        let (blobs, opening, state) = Default::default();
-        Self { disk, limits, since: Instant::now(), blobs, opening, state }
+        let limits = BlobLimits {
+            one_bytes: PACK_BYTES_MAX as u64,
+            // Only the free space limits the total.
+            all_bytes: u64::MAX / 4,
+            keep: grace,
+            settle: grace / SETTLE_PART,
+            floor,
+        };
+        Self {
+            disk,
+            limits,
+            since: Instant::now(),
+            blobs: OnceLock::new(),
+            opening: Mutex::default(),
+            state: Mutex::default(),
+        }
     }
 
-    pub(super) fn now(&self) -> Moment {
+    pub(super) fn now(&self) -> StoreTime {
         self.since.elapsed()
     }
 
+    /// Opens the folder at the first call, and makes it if need be.
     fn blobs(&self) -> Result<&Arc<BlobStore>, Failure> {
         let _alone = self.opening.lock();
         if let Some(open) = self.blobs.get() {
@@ -85,6 +125,7 @@ impl PackStore {
         Ok(self.blobs.get_or_init(|| Arc::new(opened)))
     }
 
+    /// Does not make the folder.
     pub(super) fn is_empty(&self) -> Result<bool, Failure> {
         let is_unused = self.blobs.get().is_none() && !self.disk.list("")?.iter().any(|name| name == FOLDER);
         Ok(is_unused || self.blobs()?.list().is_empty())
@@ -98,7 +139,8 @@ impl PackStore {
 
     /// Others can read the pack for as long as the result exists.
     pub(super) fn offer(&self, pack: Pack) -> Arc<Pack> {
-        let (pack, mut state) = (Arc::new(pack), self.state.lock());
+        let pack = Arc::new(pack);
+        let mut state = self.state.lock();
         state.offered.retain(|_, offered| offered.strong_count() > 0);
         state.offered.insert(pack.info.digest, Arc::downgrade(&pack));
         pack
@@ -112,10 +154,10 @@ impl PackStore {
     }
 
     /// Ranges of a pack that is offered. Does not block.
-    pub(super) fn read_offered(&self, pack: &Digest, ranges: &[(u32, u32)]) -> Option<Bytes> {
+    pub(super) fn read_offered(&self, pack: &Digest, ranges: &[ByteRange]) -> Option<Bytes> {
         let pack = self.state.lock().offered.get(pack)?.upgrade()?;
         let all = Bytes::from_owner(SharedPack(pack));
-        let pieces = ranges.iter().map(|(offset, len)| all.get(*offset as usize..)?.get(..*len as usize));
+        let pieces = ranges.iter().map(|range| all.get(range.offset as usize..)?.get(..range.len as usize));
         match &pieces.collect::<Option<Vec<_>>>()?[..] {
             [one] => Some(all.slice_ref(one)),
             many => Some(many.concat().into()),
@@ -123,9 +165,9 @@ impl PackStore {
     }
 
     /// Ranges of a stored pack, as they are on the disk. `None`: there is no such pack.
-    pub(super) fn read(&self, pack: Digest, ranges: &[(u32, u32)]) -> Result<Option<Bytes>, Failure> {
+    pub(super) fn read(&self, pack: Digest, ranges: &[ByteRange]) -> Result<Option<Bytes>, Failure> {
         let Some(reader) = self.blobs()?.read(BlobDigest(pack), self.now())? else { return Ok(None) };
-        let pieces = ranges.iter().map(|(offset, len)| reader.piece(u64::from(*offset), *len as usize));
+        let pieces = ranges.iter().map(|range| reader.piece(u64::from(range.offset), range.len as usize));
         let mut pieces = pieces.collect::<Result<Vec<_>, _>>()?;
         Ok(Some(if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() }))
     }
@@ -137,7 +179,7 @@ impl PackStore {
         pieces.iter().try_for_each(|piece| writer.append(piece))?;
         let is_stored = writer.finish_uncached(BlobDigest(pack.digest), self.now())?.is_some();
         if is_stored {
-            self.state.lock().checked.insert(pack.digest, Some(self.now()));
+            self.state.lock().checked.insert(pack.digest, Check::Intact { at: self.now() });
         }
         Ok(is_stored)
     }
@@ -151,47 +193,54 @@ impl PackStore {
     ) -> Result<Vec<PackInfo>, Failure> {
         if let Some(job) = job {
             let mut state = self.state.lock();
-            let (touched, kept) = state.of_jobs.entry(job).or_default();
-            *touched = self.now();
-            kept.extend(packs.iter().map(|pack| pack.digest));
+            let of_job = state.of_jobs.entry(job).or_default();
+            of_job.last_asked = self.now();
+            of_job.packs.extend(packs.iter().map(|pack| pack.digest));
         }
         let blobs = self.blobs()?;
         packs.retain(|pack| {
             let is_here = matches!(blobs.claim(BlobDigest(pack.digest), self.now()), Ok(Some(_)));
-            !is_here || self.state.lock().checked.get(&pack.digest) == Some(&None)
+            !is_here || self.state.lock().checked.get(&pack.digest) == Some(&Check::Damaged)
         });
         Ok(packs)
     }
 
     /// Whether a pack was found intact, or stored, at this moment or later.
-    pub(super) fn is_checked(&self, pack: &Digest, since: Moment) -> bool {
-        self.state.lock().checked.get(pack).is_some_and(|at| *at >= Some(since))
+    pub(super) fn is_checked(&self, pack: &Digest, since: StoreTime) -> bool {
+        matches!(self.state.lock().checked.get(pack), Some(Check::Intact { at }) if *at >= since)
     }
 
     /// Reads a pack, and returns whether it is intact. One that cannot be read is not.
     pub(super) fn check(&self, pack: PackInfo) -> bool {
-        let bytes = self.read(pack.digest, &[(0, pack.bytes)]).ok().flatten();
+        let bytes = self.read(pack.digest, &[ByteRange::all_of(pack)]).ok().flatten();
         let is_intact = bytes.is_some_and(|bytes| blake3::hash(&bytes) == pack.digest);
-        self.state.lock().checked.insert(pack.digest, is_intact.then(|| self.now()));
+        let mut state = self.state.lock();
+        let result = if is_intact { Check::Intact { at: self.now() } } else { Check::Damaged };
+        state.checked.insert(pack.digest, result);
         is_intact
     }
 
     /// Deletes the packs that nothing has needed for the grace period. Returns their number.
     /// Unneeded packs may go earlier, to make room.
     pub(super) fn collect(&self, needs: Needs) -> Result<usize, Failure> {
-        let (blobs, now, Needs { as_of, mut packs, jobs }) = (self.blobs()?, self.now(), needs);
+        let blobs = self.blobs()?;
+        let now = self.now();
         let stored: BTreeSet<Digest> = blobs.list().into_iter().map(|blob| blob.digest.0).collect();
+
         let mut state = self.state.lock();
-        state.of_jobs.retain(|job, (touched, _)| jobs.contains(job) || *touched >= as_of);
-        state.arriving.retain(|packs| packs.strong_count() > 0);
-        packs.extend(state.of_jobs.values().flat_map(|(_, kept)| kept));
-        packs.extend(state.arriving.iter().filter_map(Weak::upgrade).flat_map(|packs| packs.to_vec()));
+        let in_progress = state.packs_in_progress(&needs);
+        let mut needed = needs.packs;
+        needed.extend(in_progress);
+
         state.last_needed.retain(|_, at| now < *at + self.limits.keep);
-        state.last_needed.extend(packs.iter().map(|pack| (*pack, now)));
+        state.last_needed.extend(needed.iter().map(|pack| (*pack, now)));
         state.checked.retain(|pack, _| stored.contains(pack));
+        // The blob store never deletes `pinned` packs, and `wanted` ones only to make room.
         let wanted = state.last_needed.keys().copied().map(BlobDigest).collect();
         drop(state);
-        blobs.set_needs(BlobRefs { as_of, pinned: packs.into_iter().map(BlobDigest).collect(), wanted });
+
+        let pinned = needed.into_iter().map(BlobDigest).collect();
+        blobs.set_needs(BlobRefs { as_of: needs.as_of, pinned, wanted });
         Ok(blobs.sweep(now)?)
     }
 }

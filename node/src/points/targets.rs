@@ -23,13 +23,13 @@ impl Points {
         self.members(|node| self.core.peer_state(node) == PeerState::Alive)
     }
 
-    /// The same for a user's command, which must not fail because a busy host is suspected for a
-    /// moment.
+    /// Like [`Self::fleet`], for a user's command. That must not fail because a busy host is
+    /// suspected for a moment.
     pub(crate) fn fleet_with_suspects(&self) -> Vec<Candidate> {
         self.members(|node| self.core.is_alive(node))
     }
 
-    /// The same as if all responded.
+    /// Like [`Self::fleet`], as if all members responded.
     pub(crate) fn fleet_at_its_best(&self) -> Vec<Candidate> {
         self.members(|_| true)
     }
@@ -63,12 +63,13 @@ impl Points {
         let warm = session.backup.warm.as_ref().map(|warm| warm.node);
         let neighbours = hosting.neighbours();
         let leanings = Leanings { point, avoid, warm, standby, neighbours: neighbours.all() };
+
         let mut nodes = rank_targets(fleet, runs, leanings)?;
         nodes.sort_by_cached_key(|node| self.core.peer_state(*node) != PeerState::Alive);
         Ok(nodes)
     }
 
-    /// How a session would come back on any member but `avoid`.
+    /// On which members but `avoid` a session could come back, and what it would lack there.
     pub(super) fn comeback_elsewhere(
         &self,
         subject: Subject<'_>,
@@ -93,17 +94,19 @@ impl Points {
     pub(super) async fn host_for_a_drill(&self, root: &Root, point: &Point) -> Result<NodeId, Failure> {
         let payload = Payload::of(root)?;
         let mut project = Application::of(root)?.and_then(|application| application.entry.project);
-        if let Some((project, present)) = project.as_mut().zip(self.router.project(&payload.session).await?) {
+        let present = self.router.project(&payload.session).await?;
+        // The present record knows better which hosts have the project's absolute paths.
+        if let (Some(project), Some(present)) = (&mut project, present) {
             project.survey.paths.extend(present.project.survey.paths.clone());
         }
+
         let runs = Vec::from_iter(payload.runs.into_iter().map(|run| run.plan));
         let subject =
             Subject { session: &Session::named(payload.session), project: project.as_ref(), runs: &runs };
         let comeback = self.comeback_elsewhere(subject, Some(point), None).map_err(Failure::lasting)?;
-        comeback
-            .homes(Waiver::WritablePaths)
-            .first()
-            .copied()
-            .ok_or_else(|| Failure::lasting(comeback.refusal(Waiver::WritablePaths)))
+        match comeback.homes(Waiver::WritablePaths).first() {
+            Some(best) => Ok(*best),
+            None => Err(Failure::lasting(comeback.refusal(Waiver::WritablePaths))),
+        }
     }
 }

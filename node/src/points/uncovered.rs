@@ -5,13 +5,13 @@ pub(super) use longshore_api::overview::words::in_words;
 use longshore_model::comeback::{Lack, LackKind, Subject, Waiver, warnings};
 use longshore_model::operations::placement::Candidate;
 use longshore_model::operations::{Kept, RunPlan};
-use longshore_model::partition::PartitionState;
+use longshore_model::partition::{PartitionState, WorkVersion};
 use longshore_model::sessions::{Session, common_home};
 
 use super::Points;
 use super::way_back::WayBack;
 
-/// A session whose data could be lost.
+/// A way in which a session's data could be lost, with the command that helps.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Gap {
     pub(crate) session: String,
@@ -21,6 +21,13 @@ pub(crate) struct Gap {
     pub(crate) is_failure: bool,
 }
 
+/// The result of [`Points::uncovered_in`] is reused until one of these versions changes.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct StateVersions {
+    pub(super) group: WorkVersion,
+    pub(super) control: u64,
+}
+
 impl Points {
     /// What `up` and `status` warn of. `fleet`: see [`Self::fleet_at_its_best`].
     pub(crate) fn warnings(&self, subject: Subject<'_>, fleet: &[Candidate]) -> Vec<Lack> {
@@ -28,7 +35,7 @@ impl Points {
         warnings(subject, fleet, has_target)
     }
 
-    /// One gap for each lack of each application in a group.
+    /// One gap for each thing that an application of this group would lack after a restore.
     pub(super) fn uncovered_in(&self, state: &PartitionState) -> Vec<Gap> {
         let fleet = self.fleet_at_its_best();
         let mut gaps = Vec::new();
@@ -37,14 +44,15 @@ impl Points {
             let session = state.sessions().get(name).unwrap_or(&unrecorded);
             let project = state.projects().get(name).filter(|project| !project.services.is_empty());
             let runs = Vec::from_iter(state.operations().stateful(name).map(RunPlan::of));
-            gaps.extend(self.warnings(Subject { session, project, runs: &runs }, &fleet).iter().map(
-                |lack| Gap {
+
+            for lack in self.warnings(Subject { session, project, runs: &runs }, &fleet) {
+                gaps.push(Gap {
                     session: name.to_string(),
                     what: lack.to_string(),
                     hint: lack.hint().unwrap_or_default(),
                     is_failure: matches!(lack.kind, LackKind::TooLarge(_)),
-                },
-            ));
+                });
+            }
         }
         gaps
     }
@@ -58,6 +66,7 @@ impl Points {
         if gap.hint != failover.to_string() {
             return gap;
         }
+
         let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
         let subject = Subject { session, project: state.projects().get(&session.name), runs: &plans };
         let Ok(comeback) = self.comeback_elsewhere(subject, None, common_home(runs)) else { return gap };

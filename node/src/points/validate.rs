@@ -10,7 +10,7 @@ use longshore_model::comeback::{Destination, Subject, Waiver, comeback};
 use longshore_model::container::{ContainerSpec, PROJECT_LABEL};
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
-use longshore_model::operations::{RunPlan, SessionId};
+use longshore_model::operations::{Origin, RunPlan, SessionId};
 use longshore_model::partition::CatalogEntry;
 use longshore_model::projects::Project;
 use longshore_model::sessions::{Point, SPARE_BYTES, Session, SessionError, SessionInfo, Task, Values};
@@ -20,10 +20,11 @@ use super::failure::Failure;
 use super::gaps::mib;
 use super::payload::{Application, Payload, SavedRun};
 use super::progress::Progress;
+use super::source::Source;
 use super::stopping::check_strangers;
 use crate::containers::images::{Pull, Sharing};
 use crate::core::credentials::allowed;
-use crate::docker::EngineError;
+use crate::docker::{Container, EngineError};
 
 /// Long enough for a disk to spin up.
 const PATHS_TIMEOUT: Duration = Duration::from_secs(20);
@@ -39,15 +40,45 @@ pub(crate) struct Restoration {
     pub(crate) point: Option<Point>,
 }
 
+/// What a validation does about the images that this node lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissingImages {
+    /// Only makes sure that it could get them. For a request that has no job yet.
+    Check,
+    Pull,
+}
+
 pub(super) fn check_quota(session: &Session, bytes: u64) -> Result<(), Failure> {
-    match session.quota_bytes.filter(|quota| bytes > *quota) {
-        None => Ok(()),
-        Some(quota) => Err(Failure::lasting(format!(
+    match session.quota_bytes {
+        Some(quota) if bytes > quota => Err(Failure::lasting(format!(
             "the volumes have {}, and the session's quota is {}",
             mib(bytes),
             mib(quota)
         ))),
+        _ => Ok(()),
     }
+}
+
+/// Fails if the container `other` has the name of a run, or one of its host ports.
+fn check_no_clash(run: &RunPlan, other: &Container) -> Result<(), Failure> {
+    if other.name == run.name() {
+        return Err(Failure::lasting(format!("another container has the name {}", other.name)));
+    }
+
+    for port in &run.spec.container.ports {
+        let Some(number) = port.host_port else { continue };
+        let protocol = format!("/{:?}", port.protocol).to_lowercase();
+        // The engine lists a published port as `0.0.0.0:8080->80/tcp`.
+        let is_same_port = |used: &String| {
+            let shares_address =
+                port.ip.is_none_or(|ip| used.starts_with(&format!("{ip}:")) || used.starts_with("0.0.0.0:"));
+            shares_address && used.contains(&format!(":{number}->")) && used.ends_with(&protocol)
+        };
+        if other.ports.iter().any(is_same_port) {
+            return Err(Failure::lasting(format!("the container {} has port {number}", other.name)));
+        }
+    }
+    Ok(())
 }
 
 impl Points {
@@ -57,58 +88,94 @@ impl Points {
         point: &Point,
     ) -> Result<(Option<CatalogEntry>, Values), Failure> {
         let root = &self.source(point).await?.root;
-        Ok((Application::of(root)?.map(|it| it.entry), Payload::of(root)?.values))
+        Ok((Application::of(root)?.map(|application| application.entry), Payload::of(root)?.values))
     }
 
-    /// `pulls`: gets the images that are missing.
+    /// Fails if this node could not do a restore: for lack of room, packs, images or paths, or
+    /// because other containers are in the way.
     pub(super) async fn validate(
         self: &Arc<Self>,
         restoration: &Restoration,
-        pulls: bool,
+        images: MissingImages,
     ) -> Result<(), Failure> {
-        let (host, _) = self.host()?;
-        let present = self.session(&restoration.session, false).await?;
-        if let Some(info) = present.as_ref().filter(|info| info.home() == Ok(Some(self.core.me))) {
+        let host = self.volume_host()?;
+        let present = self.session(&restoration.session).await?;
+        if let Some(info) = &present
+            && info.home() == Ok(Some(self.core.me))
+        {
             check_strangers(info, &host.users(&info.volumes()).await?)?;
         }
         let Some(point) = &restoration.point else {
-            let session = &present.as_ref().ok_or(SessionError::Unknown)?.session;
-            let runs = self.runs_of_undo(session, *restoration.generation).await?;
-            for volume in runs.iter().flat_map(|run| run.spec.container.named_volumes()) {
-                host.open(volume).await.map_err(Failure::lasting)?;
-            }
-            return self.check_names_and_ports(&runs, present.as_ref()).await;
+            let info = present.as_ref().ok_or(SessionError::Unknown)?;
+            return self.validate_undo(info, *restoration.generation).await;
         };
+
         let source = self.source(point).await?;
-        let (bytes, free) = (source.root.bytes(), host.free_bytes().await?);
-        present.iter().try_for_each(|info| check_quota(&info.session, bytes))?;
-        let bytes =
-            bytes.saturating_sub(present.as_ref().map_or(0, |it| it.session.warm_bytes(self.core.me)));
-        if bytes + SPARE_BYTES > free {
-            return Err(Failure::lasting(format!(
-                "the volumes need {}, and only {} are free",
-                mib(bytes + SPARE_BYTES),
-                mib(free)
-            )));
-        }
+        self.check_size(source.root.bytes(), present.as_ref()).await?;
         source.check_presence().await?;
+
         let contents = self.contents(&source.root, &restoration.task, &restoration.session).await?;
-        if pulls {
+        if images == MissingImages::Pull {
             Box::pin(self.provide_project(&source, &contents)).await?;
         }
-        let runs = contents.runs;
-        for run in &runs {
-            // The fleet keeps only the files of recent deploys.
-            if self.lifecycle.hosting.provide_for_a_restore(&run.plan.spec.container, None).await.is_err() {
-                Box::pin(self.restore_blobs(&source, &Progress::new())).await?;
-            }
-            self.provide(run, pulls.then_some(Sharing::Alone)).await?;
+        for run in &contents.runs {
+            self.provide_from_point(run, &source, images).await?;
         }
-        let runs: Vec<RunPlan> = runs.into_iter().map(|run| run.plan).collect();
+
+        let runs: Vec<RunPlan> = contents.runs.into_iter().map(|run| run.plan).collect();
         if let Some(info) = &present {
             Box::pin(self.check_paths(info, &runs)).await?;
         }
         self.check_names_and_ports(&runs, present.as_ref()).await
+    }
+
+    /// An undo reads no point. It needs the retained volumes of its generation.
+    async fn validate_undo(&self, info: &SessionInfo, generation: Option<u32>) -> Result<(), Failure> {
+        let host = self.volume_host()?;
+        let runs = self.runs_of_undo(&info.session, generation).await?;
+        for volume in runs.iter().flat_map(|run| run.spec.container.named_volumes()) {
+            host.open(volume).await.map_err(Failure::lasting)?;
+        }
+        self.check_names_and_ports(&runs, Some(info)).await
+    }
+
+    /// Fails unless volumes of this size fit into the session's quota, and onto this host's disk.
+    async fn check_size(&self, bytes: u64, present: Option<&SessionInfo>) -> Result<(), Failure> {
+        let free = self.volume_host()?.free_bytes().await?;
+        if let Some(info) = present {
+            check_quota(&info.session, bytes)?;
+        }
+
+        let warm_bytes = present.map_or(0, |info| info.session.warm_bytes(self.core.me));
+        let needed = bytes.saturating_sub(warm_bytes) + SPARE_BYTES;
+        if needed > free {
+            return Err(Failure::lasting(format!(
+                "the volumes need {}, and only {} are free",
+                mib(needed),
+                mib(free)
+            )));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::provide`], with the point as a further source of files: the fleet keeps only
+    /// those of recent deploys.
+    async fn provide_from_point(
+        &self,
+        run: &SavedRun,
+        source: &Source,
+        images: MissingImages,
+    ) -> Result<(), Failure> {
+        let has_files =
+            self.lifecycle.hosting.provide_for_a_restore(&run.plan.spec.container, None).await.is_ok();
+        if !has_files {
+            Box::pin(self.restore_blobs(source, &Progress::new())).await?;
+        }
+        let pulls = match images {
+            MissingImages::Pull => Some(Sharing::Alone),
+            MissingImages::Check => None,
+        };
+        self.provide(run, pulls).await
     }
 
     /// Fails if this host has lost an absolute path since it was chosen as the project's new home.
@@ -124,12 +191,13 @@ impl Points {
             let subject = Subject { session: &info.session, project: Some(project), runs };
             comeback(subject, Destination::OneOf { homes: &[me], fleet: &fleet })
         };
+        // The lacks on record were accepted when the job began. Only a new one counts.
         let accepted = judge(&project).lacks;
 
         let looked = self.lifecycle.hosting.path_contents(project.survey.paths.keys().cloned().collect());
         let contents = Runtime::timeout(PATHS_TIMEOUT, looked).await;
         let contents =
-            contents.map_err(|_| Failure::passing("an absolute path of the project does not answer"))??;
+            contents.map_err(|_| Failure::transient("an absolute path of the project does not answer"))??;
         project.survey.note(&[(me, contents)].into());
         match judge(&project).obstacles(Waiver::None).into_iter().find(|lack| !accepted.contains(lack)) {
             Some(lack) => Err(Failure::lasting(lack)),
@@ -137,41 +205,30 @@ impl Points {
         }
     }
 
-    /// The session's own containers do not count, since they are replaced.
+    /// Fails if a container on this host has a name or a port that the runs need. The session's own
+    /// containers do not count, since they are replaced.
     async fn check_names_and_ports(
         &self,
         runs: &[RunPlan],
         present: Option<&SessionInfo>,
     ) -> Result<(), Failure> {
-        let (_, engine) = self.host()?;
-        let own: Vec<RunPlan> = present.iter().flat_map(|info| &info.runs).map(RunPlan::of).collect();
-        let (mut others, fleet) = (engine.list_containers().await?, self.core.fleet.to_string());
+        let own_runs: Vec<RunPlan> = present.iter().flat_map(|info| &info.runs).map(RunPlan::of).collect();
         let project = runs.iter().find_map(|run| Some(run.spec.container.service.as_ref()?.project.as_str()));
+        let fleet = self.core.fleet.to_string();
+
+        let mut others = self.engine()?.list_containers().await?;
         others.retain(|other| {
-            let is_ours =
-                longshore_model::operations::Origin::of(&other.labels, &other.name, &fleet).is_some();
-            let is_of_the_project = other.labels.get(PROJECT_LABEL).map(String::as_str) == project;
-            let is_replaced =
-                project.is_some() && is_of_the_project || own.iter().any(|run| run.name() == other.name);
-            !(is_ours && is_replaced)
+            let is_of_the_fleet = Origin::of(&other.labels, &other.name, &fleet).is_some();
+            let is_of_the_project =
+                project.is_some() && other.labels.get(PROJECT_LABEL).map(String::as_str) == project;
+            let is_of_the_session = own_runs.iter().any(|run| run.name() == other.name);
+            let is_replaced = is_of_the_fleet && (is_of_the_project || is_of_the_session);
+            !is_replaced
         });
-        for (run, other) in runs.iter().flat_map(|run| others.iter().map(move |other| (run, other))) {
-            if other.name == run.name() {
-                return Err(Failure::lasting(format!("another container has the name {}", other.name)));
-            }
-            for port in &run.spec.container.ports {
-                let protocol = format!("/{:?}", port.protocol).to_lowercase();
-                let is_same = |used: &String, number| {
-                    let is_there = port
-                        .ip
-                        .is_none_or(|ip| used.starts_with(&format!("{ip}:")) || used.starts_with("0.0.0.0:"));
-                    is_there && used.contains(&format!(":{number}->")) && used.ends_with(&protocol)
-                };
-                if let Some(number) =
-                    port.host_port.filter(|number| other.ports.iter().any(|used| is_same(used, *number)))
-                {
-                    return Err(Failure::lasting(format!("the container {} has port {number}", other.name)));
-                }
+
+        for run in runs {
+            for other in &others {
+                check_no_clash(run, other)?;
             }
         }
         Ok(())
@@ -186,24 +243,30 @@ impl Points {
     }
 
     /// A name under which this engine has, or can get, the image that the run's container had.
+    /// With `pulls` it gets the image.
     pub(super) async fn image_for(
         &self,
         run: &SavedRun,
         pulls: Option<Sharing>,
     ) -> Result<ImageReference, Failure> {
-        let ((_, engine), named) = (self.host()?, &run.plan.spec.container.image);
-        let (layers, spec) = (self.lifecycle.hosting.layers(), &run.plan.spec.container);
+        let engine = self.engine()?;
+        let layers = self.lifecycle.hosting.layers();
+        let spec = &run.plan.spec.container;
+        let named = &spec.image;
         let (stored, origin) = run.stored_image();
         let is_stored = layers.can_load(&stored, spec.platform());
         // The service itself names its build, or the image that its deploy has found.
-        if origin == Some(ImageOrigin::Built) || origin == Some(ImageOrigin::Found) && is_stored {
+        if origin == Some(ImageOrigin::Built) || (origin == Some(ImageOrigin::Found) && is_stored) {
             return Ok(named.clone());
         }
+
+        // The tag may stand for another image by now. The name then needs the saved digest.
         let local = engine.inspect_image(named).await?;
-        let is_same = local.is_some_and(|local| run.has_image(&local));
+        let is_name_exact = local.is_some_and(|local| run.has_image(&local)) || named.digest().is_some();
         let image = match (&run.digest, &run.image_id) {
-            _ if is_same || named.digest().is_some() => named.clone(),
+            _ if is_name_exact => named.clone(),
             (Some(digest), _) => named.with_digest(digest).map_err(Failure::lasting)?,
+            // The run had no container, so any image with its name will do.
             (None, None) => named.clone(),
             (None, Some(_)) if is_stored => stored,
             (None, Some(id)) => {
@@ -216,17 +279,17 @@ impl Points {
         if let Some(reason) = self.core.blocks(&image) {
             return Err(EngineError::Blocked { image: image.to_string(), reason }.into());
         }
-        if engine.inspect_image(&image).await?.is_none() {
-            match pulls {
-                Some(sharing) => {
-                    // The point may be older than what the tag stands for on this host.
-                    let pull =
-                        Pull { is_pinned: false, is_replacement: true, ..Pull::of(&image, spec, sharing) };
-                    layers.pull(pull, &(Arc::new(|_| {}) as _)).await?;
-                }
-                None if is_stored => {}
-                None => drop(allowed(&self.core, engine, &image).digest_of(&image).await?),
-            }
+
+        if engine.inspect_image(&image).await?.is_some() {
+            return Ok(image);
+        }
+        if let Some(sharing) = pulls {
+            // The point may be older than what the tag stands for on this host.
+            let pull = Pull { is_pinned: false, is_replacement: true, ..Pull::of(&image, spec, sharing) };
+            layers.pull(pull, &(Arc::new(|_| {}) as _)).await?;
+        } else if !is_stored {
+            // Fails unless the registry has the image.
+            allowed(&self.core, engine, &image).digest_of(&image).await?;
         }
         Ok(image)
     }

@@ -12,9 +12,10 @@ use longshore_model::sessions::{Report, Task};
 
 use super::failure::Failure;
 use super::proof::Failures;
-use super::runner::Attempt;
+use super::runner::{Attempt, StopFor};
 
-/// The pause between two looks is a twentieth of the wait so far, within these limits.
+/// The pause between two looks is this part of the wait so far, within the following limits.
+const PAUSE_DIVISOR: u32 = 20;
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long a job waits for the end of its deploy once all services are up. That also prepares the
@@ -24,7 +25,10 @@ const DEPLOY_END_MS: u64 = 30_000;
 const NAMED_MAX: usize = 5;
 
 impl Attempt {
+    /// Restores the caches, and waits for the application. If that does not come up, a move or a
+    /// failover may switch back. Other jobs fail, and leave the new volumes in use.
     pub(super) async fn verify(&self) -> Result<Report, Failure> {
+        // In this step, only an earlier attempt that was about to switch back holds the runs.
         let failure = if self.job.holds_runs {
             Some("the node was interrupted while it stopped the new containers".to_owned())
         } else if let Err(failure) = Box::pin(self.switch_caches()).await {
@@ -54,55 +58,71 @@ impl Attempt {
                 Ok(Gate::Passed) => return Ok(None),
                 Ok(Gate::Failed(why)) => return Ok(Some(why)),
                 Ok(Gate::Pending(why)) => self.progress.begin(format!("waiting: {why}"), 0),
-                // That says nothing about the containers.
+                // A group or an engine that does not answer says nothing about the containers.
                 Err(failure) if failure.may_pass => {}
                 Err(failure) => return Err(failure),
             }
-            Runtime::sleep((began.elapsed() / 20).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            Runtime::sleep((began.elapsed() / PAUSE_DIVISOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
     }
 
-    /// `excuses`: read from the point at the first look.
+    /// Judges the application once. `excuses`: the services that may fail, which the first look
+    /// reads from the point.
     async fn look(&self, excuses: &mut Option<Excuses>) -> Result<Gate, Failure> {
         let excuses = match excuses {
             Some(known) => known,
             None => excuses.insert(self.excuses().await?),
         };
         let mut excused = Failures::new();
+
+        // The planner starts and judges the services of a project.
         let project = self.project_info().await?;
-        let planned = project.as_ref().filter(|info| info.project.startup.is_some());
-        if let Some(info) = planned.filter(|info| !info.project.services.is_empty()) {
-            let gate = judge_project(info, excuses);
-            if gate != Gate::Passed {
-                return Ok(gate);
+        if let Some(info) = &project
+            && let Some(startup) = info.project.startup.as_ref()
+        {
+            if !info.project.services.is_empty() {
+                let gate = judge_project(info, excuses);
+                if gate != Gate::Passed {
+                    return Ok(gate);
+                }
+                excused.extend(startup.failures.clone());
+            } else if self.info.is_project() {
+                return Ok(Gate::Failed("the project was taken down meanwhile".to_owned()));
             }
-            excused.extend(info.project.startup.iter().flat_map(|startup| startup.failures.clone()));
-        } else if planned.is_some() && self.info.is_project() {
-            return Ok(Gate::Failed("the project was taken down meanwhile".to_owned()));
         }
 
-        // During an upgrade from a release before 0.26.0, the planner does not judge restored runs.
-        let is_unjudged = |run: &&Kept| match run.service().zip(project.as_ref()) {
-            Some((setup, info)) => planned.is_none() && info.project.service(&setup.service).is_some(),
-            None => true,
-        };
-        let info = self.reread(false).await?;
-        let mut result = Gate::Passed;
-        for run in Vec::from_iter(info.runs.iter().filter(|run| !run.stopped).filter(is_unjudged)) {
+        let gate = self.judge_other_runs(project.as_ref(), excuses, &mut excused).await?;
+        if gate == Gate::Passed && self.job.task == Task::Test {
+            self.note_excused(&excused, excuses).await?;
+        }
+        Ok(gate)
+    }
+
+    /// Judges the runs that the planner does not. Adds the failures with an excuse to `excused`.
+    async fn judge_other_runs(
+        &self,
+        project: Option<&ProjectInfo>,
+        excuses: &Excuses,
+        excused: &mut Failures,
+    ) -> Result<Gate, Failure> {
+        let info = self.reread().await?;
+        let mut gate = Gate::Passed;
+        for run in &info.runs {
+            if run.stopped || !is_judged_by_the_job(run, project) {
+                continue;
+            }
+            let name = run.name();
             let seen = self.points.lifecycle.hosting.look_at_run(run).await?;
             match judge_run(run, seen.as_ref(), info.now) {
                 Gate::Passed => {}
-                Gate::Pending(why) => result = Gate::Pending(format!("{} {why}", run.name())),
-                Gate::Failed(why) if excuses.contains_key(&run.name()) => {
-                    excused.insert(run.name(), format!("{} {why}", run.name()));
+                Gate::Pending(why) => gate = Gate::Pending(format!("{name} {why}")),
+                Gate::Failed(why) if excuses.contains_key(&name) => {
+                    excused.insert(name.clone(), format!("{name} {why}"));
                 }
-                Gate::Failed(why) => return Ok(Gate::Failed(format!("{} {why}", run.name()))),
+                Gate::Failed(why) => return Ok(Gate::Failed(format!("{name} {why}"))),
             }
         }
-        if result == Gate::Passed && self.job.task == Task::Test {
-            self.note_excused(&excused, excuses).await?;
-        }
-        Ok(result)
+        Ok(gate)
     }
 
     async fn project_info(&self) -> Result<Option<ProjectInfo>, Failure> {
@@ -117,27 +137,34 @@ impl Attempt {
         if self.project_info().await?.is_some() {
             return error.map_or(Ok(Report::Done), |why| Err(Failure::lasting(why)));
         }
-        let _stopped = self.stop_runs(true).await?;
+        let _stopped = self.stop_runs(StopFor::Switch).await?;
         Ok(Report::SwitchBack { error })
     }
 
     /// Whether a move or a failover has hit a host on which nothing starts. The old host, or
     /// another one, then does better. The files prove that no client has written.
     async fn can_switch_back(&self) -> Result<bool, Failure> {
-        longshore_core::mutant!("switch-back-after-writes" => return self.stop_runs(true).await.map(|_| true));
+        longshore_core::mutant!("switch-back-after-writes" => return self.stop_runs(StopFor::Switch).await.map(|_| true));
         let changes_the_host = self.job.task == Task::Move || self.job.task.is_failover();
-        let is_deployed = self.project_info().await?.is_none_or(|it| it.project.phase == Phase::Deployed);
-        let has_no_container = self.reread(false).await?.runs.iter().all(|run| !run.is_up(0));
+        let is_deployed = self.project_info().await?.is_none_or(|info| info.project.phase == Phase::Deployed);
+        let has_no_container = self.reread().await?.runs.iter().all(|run| !run.is_up(0));
         if !changes_the_host || !is_deployed || !has_no_container {
             return Ok(false);
         }
 
-        let _stopped = self.stop_runs(true).await?;
+        let _stopped = self.stop_runs(StopFor::Switch).await?;
         Ok(self.points.unchanged_trees(self.source_point()?, &self.job.staged).await.is_some())
     }
 }
 
-/// What the planner has found.
+/// Whether the job must judge a run itself. That holds for plain containers. It also holds for
+/// services during an upgrade from a release before 0.26.0, whose planner records no `startup`.
+fn is_judged_by_the_job(run: &Kept, project: Option<&ProjectInfo>) -> bool {
+    let (Some(setup), Some(info)) = (run.service(), project) else { return true };
+    info.project.startup.is_none() && info.project.service(&setup.service).is_some()
+}
+
+/// What the planner has found while it started the project. Optional and excused services may fail.
 fn judge_project(info: &ProjectInfo, excuses: &Excuses) -> Gate {
     let project = &info.project;
     if project.is_starting() {

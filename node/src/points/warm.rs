@@ -14,7 +14,7 @@ use longshore_volumes::{Filler, Tree};
 use super::Points;
 use super::calls::Duty;
 use super::failure::{Failure, blocking};
-use super::filling::fill_volume;
+use super::filling::{VolumeFill, fill_volume};
 use super::progress::Progress;
 use super::runner::Attempt;
 use crate::telemetry::faults::{FaultKind, Faults};
@@ -25,7 +25,19 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// The volumes' trees, by the names that users gave them.
 pub(super) type Trees = BTreeMap<String, Tree>;
 
-/// Puts the result of an attempt of the node `host` among its faults.
+/// The warm volumes that a job has taken over.
+pub(super) struct WarmVolumes {
+    /// Their names on the engine, by the names that users gave them.
+    pub(super) names: BTreeMap<String, String>,
+    pub(super) trees: Trees,
+}
+
+/// The point that warm volumes have. `None`: they are between two points.
+fn settled_point(warm: &WarmStandby) -> Option<&Point> {
+    if warm.applying.is_some() { None } else { warm.at.as_ref() }
+}
+
+/// Reports or clears the fault of a standby that cannot be updated. `host`: this node's name.
 fn note_attempt(faults: &Faults, name: &str, host: &str, applied: &Result<(), Failure>) {
     if applied.is_ok() {
         faults.clear(FaultKind::WarmingFails, name);
@@ -44,26 +56,36 @@ impl Points {
         project: Option<&Project>,
         runs: &[&Kept],
     ) -> Option<SessionChange> {
-        let (warm, home) = (session.backup.warm.as_ref(), common_home(runs));
+        let warm = session.backup.warm.as_ref();
+        let home = common_home(runs);
         let is_wanted = session.backup.settings.is_warm && home.is_some();
-        if warm.is_some_and(|it| !is_wanted || Some(it.node) == home || !self.is_member(it.node)) {
+        let is_useless =
+            |warm: &WarmStandby| !is_wanted || Some(warm.node) == home || !self.is_member(warm.node);
+        if warm.is_some_and(is_useless) {
             return Some(SessionChange::Backup(BackupChange::DropWarm));
         }
+
+        // Other jobs than points may take or replace the warm volumes.
         let is_idle = session.job.as_ref().is_none_or(|job| matches!(job.task, Task::Point { .. }));
-        let point = session.newest().filter(|_| is_wanted && is_idle)?;
-        let is_current =
-            |it: &WarmStandby| it.applying.is_none() && it.at.as_ref().is_some_and(|at| at.id == point.id);
-        if !warm.is_some_and(is_current) {
-            let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
-            let holds = |node: &NodeId| point.complete().any(|holder| holder == *node);
-            let subject = Subject { session, project, runs: &plans };
-            match self.targets_of(subject, Some(point), home).into_iter().find(holds) {
-                Some(node) => {
-                    self.core.faults.clear(FaultKind::NoStandby, session.name.as_str());
-                    self.remind(node, &session.name, Duty::Warm);
-                }
-                None => self.note_lack_of_a_standby(session.name.as_str()),
+        if !is_wanted || !is_idle {
+            return None;
+        }
+        let newest = session.newest()?;
+        let is_current = warm.and_then(settled_point).is_some_and(|applied| applied.id == newest.id);
+        if is_current {
+            return None;
+        }
+
+        // The standby is the best target of a failover among the holders of the newest point.
+        let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
+        let subject = Subject { session, project, runs: &plans };
+        let is_holder = |node: &NodeId| newest.complete().any(|holder| holder == *node);
+        match self.targets_of(subject, Some(newest), home).into_iter().find(is_holder) {
+            Some(node) => {
+                self.core.faults.clear(FaultKind::NoStandby, session.name.as_str());
+                self.remind(node, &session.name, Duty::Warm);
             }
+            None => self.note_lack_of_a_standby(session.name.as_str()),
         }
         None
     }
@@ -75,6 +97,7 @@ impl Points {
         self.core.faults.report(FaultKind::NoStandby, name, &what, &remedy);
     }
 
+    /// Does [`Duty::Warm`] for a session.
     pub(super) async fn warm_up(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
         let turn = self.warming.take(name.to_string()).await;
         let applied = self.apply_newest(name).await;
@@ -87,45 +110,53 @@ impl Points {
         applied
     }
 
+    /// Brings this node's warm volumes to the session's newest point.
     async fn apply_newest(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
-        let (Some(info), (host, _), node) = (self.session(name, false).await?, self.host()?, self.core.me)
-        else {
-            return Ok(());
-        };
+        let info = self.session(name).await?;
+        let host = self.volume_host()?;
+        let node = self.core.me;
+        let Some(info) = info else { return Ok(()) };
+        let Some(point) = info.session.newest() else { return Ok(()) };
         let warm = info.session.backup.warm.as_ref().filter(|warm| warm.node == node);
-        let at = warm.filter(|warm| warm.applying.is_none()).and_then(|warm| warm.at.as_ref());
-        let Some(point) = info.session.newest().filter(|point| at.is_none_or(|at| at.id != point.id)) else {
+        if warm.and_then(settled_point).is_some_and(|applied| applied.id == point.id) {
             return Ok(());
-        };
-        let (source, mut present) = (self.source(point).await?, self.warm_trees(warm).await);
-        if present.is_none() && source.root.bytes() + SPARE_BYTES > host.free_bytes().await? {
-            return Err(Failure::passing("its disk has no room for the volumes"));
         }
+
+        let source = self.source(point).await?;
+        let present = self.warm_trees(warm).await;
+        let afresh = present.is_none();
+        if afresh && source.root.bytes() + SPARE_BYTES > host.free_bytes().await? {
+            return Err(Failure::transient("its disk has no room for the volumes"));
+        }
+
+        // The log learns of the change first, so that nobody trusts half-written volumes after a
+        // crash. It refuses if a job has begun.
         let trees = source.data_trees().await?;
-        let (volumes, afresh) = (trees.iter().map(|(name, _)| name.clone()).collect(), present.is_none());
+        let volumes = trees.iter().map(|(given, _)| given.clone()).collect();
         let change = SessionChange::Backup(BackupChange::Apply { node, point: point.id, volumes, afresh });
-        // It is refused if a job has begun.
         let Ok(SessionReply::Staged(volumes)) = self.router.change_session(name, change).await? else {
             return Ok(());
         };
-        let is_new = warm.is_none_or(|warm| warm.volumes != volumes);
-        for (given, tree) in trees {
+
+        let are_new = warm.is_none_or(|warm| warm.volumes != volumes);
+        let mut present_trees = if are_new { Trees::new() } else { present.unwrap_or_default() };
+        for (given, wanted) in trees {
             let volume = volumes.get(&given).ok_or(SessionError::Changed)?;
             let files =
-                if is_new { host.create(volume, name.as_str()).await? } else { host.open(volume).await? };
-            let before =
-                present.as_mut().filter(|_| !is_new).and_then(|all| all.remove(&given)).unwrap_or_default();
-            fill_volume((&source, &Progress::new()), &given, (files, None), (before, tree)).await?;
+                if are_new { host.create(volume, name.as_str()).await? } else { host.open(volume).await? };
+            let present = present_trees.remove(&given).unwrap_or_default();
+            let fill = VolumeFill { name: &given, files, former: None, present, wanted };
+            fill_volume(&source, &Progress::new(), fill).await?;
         }
+
         let applied = BackupChange::Applied { node, point: Box::new(point.clone()) };
         self.change(name, SessionChange::Backup(applied)).await.map(drop)
     }
 
     /// What the warm volumes have. `None`: they are half written, gone, or were changed.
     async fn warm_trees(self: &Arc<Self>, warm: Option<&WarmStandby>) -> Option<Trees> {
-        let is_whole = |warm: &&WarmStandby| warm.applying.is_none();
-        let warm = warm.filter(is_whole)?;
-        self.unchanged_trees(warm.at.as_ref()?, &warm.volumes).await
+        let warm = warm?;
+        self.unchanged_trees(settled_point(warm)?, &warm.volumes).await
     }
 
     /// The trees of a point, if these volumes have exactly its files.
@@ -134,13 +165,14 @@ impl Points {
         point: &Point,
         volumes: &BTreeMap<String, String>,
     ) -> Option<Trees> {
-        let (host, _) = self.host().ok()?;
+        let host = self.volume_host().ok()?;
         let source = self.source(point).await.ok()?;
         let mut trees = Trees::new();
         for (name, tree) in source.data_trees().await.ok()? {
             let files = host.open(volumes.get(&name)?).await.ok()?;
             let keys = source.keys.clone();
-            // Nothing differs, so it only compares the files with their list.
+            // A filler from a tree to the same tree writes nothing. It only compares the files
+            // with the tree.
             let check = move || Filler::new(keys, files, &tree, tree.clone())?.finish().map(|()| tree);
             trees.insert(name, blocking(check).await.ok()?);
         }
@@ -149,27 +181,31 @@ impl Points {
 }
 
 impl Attempt {
-    /// Makes this node's warm volumes those of the job, if it has these `names` in good order.
-    pub(super) async fn take_warm(&self, names: &[String]) -> Option<(BTreeMap<String, String>, Trees)> {
-        let (points, task) = (&self.points, &self.job.task);
-        let is_here = |warm: &&WarmStandby| warm.node == points.core.me;
-        self.info
-            .session
-            .backup
-            .warm
-            .as_ref()
-            .filter(is_here)
-            .filter(|_| task.is_failover() || *task == Task::Move)?;
+    /// Makes this node's warm volumes those of the job, if they have these `names` and are
+    /// unchanged.
+    pub(super) async fn take_warm(&self, names: &[String]) -> Option<WarmVolumes> {
+        let points = &self.points;
+        let is_standby =
+            self.info.session.backup.warm.as_ref().is_some_and(|warm| warm.node == points.core.me);
+        let changes_the_host = self.job.task.is_failover() || self.job.task == Task::Move;
+        if !is_standby || !changes_the_host {
+            return None;
+        }
+
+        // This node may be applying a point, so the record is read again once that has ended.
         self.progress.begin("checking the warm volumes", 0);
         let _turn = points.warming.take(self.info.session.name.to_string()).await;
-        let info = self.reread(false).await.ok()?;
-        let has_all = |warm: &&WarmStandby| {
-            warm.volumes.len() == names.len() && names.iter().all(|it| warm.volumes.contains_key(it))
-        };
-        let warm = info.session.backup.warm.as_ref().filter(is_here).filter(has_all)?;
+        let info = self.reread().await.ok()?;
+        let warm = info.session.backup.warm.as_ref()?;
+        let has_same_names =
+            warm.volumes.len() == names.len() && names.iter().all(|name| warm.volumes.contains_key(name));
+        if warm.node != points.core.me || !has_same_names {
+            return None;
+        }
+
         let trees = points.warm_trees(Some(warm)).await?;
         match self.report(Report::TakeWarm(warm.at.as_ref()?.id)).await {
-            Ok(SessionReply::Staged(volumes)) => Some((volumes, trees)),
+            Ok(SessionReply::Staged(names)) => Some(WarmVolumes { names, trees }),
             _ => None,
         }
     }
@@ -182,7 +218,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn standby_that_keeps_failing_is_a_fault_until_it_is_warm() {
         let faults = Faults::default();
-        let full = Err(Failure::passing("its disk has no room for the volumes"));
+        let full = Err(Failure::transient("its disk has no room for the volumes"));
         for _ in 0..10 {
             note_attempt(&faults, "shop", "ash", &full);
             assert!(faults.lasting().is_empty());

@@ -37,21 +37,24 @@ const CATALOG: Stored = Stored { dir: "catalog", magic: b"LSC1", bytes_max: 32 <
 /// How long the report of a point may take.
 const PENDING_MS_MAX: u64 = 600_000;
 
+/// The model's [`CatalogEntry::age`], which orders the states of a group. It ends in the log time.
+type GroupAge = (u64, LogTime);
+
 /// A change of a node's copies.
 #[expect(clippy::large_enum_variant, reason = "a call has it in a box")]
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum CatalogNews {
     /// From the leader of the application's group.
     Entry(CatalogEntry),
-    /// From the same: the node needs no other copies of this group, as of this age.
-    Only { group: GroupId, age: (u64, LogTime), names: BTreeSet<SessionId> },
+    /// From that leader too: of this group, the node needs only the copies with these names.
+    Only { group: GroupId, age: GroupAge, names: BTreeSet<SessionId> },
     /// From the session's home, before it reports the point. The host may die right after that.
     Point { session: Session, point: Point },
 }
 
-/// One file.
+/// This node's copy of one application's records. Each is a file.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Copy {
+pub(super) struct CatalogCopy {
     /// The node that has written it. A user may copy it to another one, together with the packs.
     pub(super) node: NodeId,
     /// The number of recoveries that the fleet had had when its group last knew of it.
@@ -63,10 +66,10 @@ pub(super) struct Copy {
     pub(super) archives: BTreeMap<PointId, BTreeSet<Digest>>,
 }
 
-/// See the module's docs.
+/// The copies in memory, and their files.
 pub(super) struct Catalog {
     disk: Arc<dyn Disk>,
-    copies: Mutex<BTreeMap<SessionId, Arc<Copy>>>,
+    copies: Mutex<BTreeMap<SessionId, Arc<CatalogCopy>>>,
     /// Set once the files are read. Held while one is changed.
     changing: OnceCell<tokio::sync::Mutex<()>>,
 }
@@ -76,25 +79,34 @@ impl Catalog {
         Self { disk, copies: Mutex::default(), changing: OnceCell::new() }
     }
 
+    /// Waits for the right to change copies. The first call reads the files.
     async fn turn(&self) -> MutexGuard<'_, ()> {
-        let read = async || {
-            let all = CATALOG.read_all::<Copy>(&self.disk).await.into_iter();
-            *self.copies.lock() = all.map(|(_, it)| (it.entry.session.name.clone(), Arc::new(it))).collect();
+        let read_files = async || {
+            let files = CATALOG.read_all::<CatalogCopy>(&self.disk).await;
+            let by_name =
+                files.into_iter().map(|(_, copy)| (copy.entry.session.name.clone(), Arc::new(copy)));
+            *self.copies.lock() = by_name.collect();
             tokio::sync::Mutex::default()
         };
-        self.changing.get_or_init(read).await.lock().await
+        self.changing.get_or_init(read_files).await.lock().await
     }
 
-    fn get(&self, name: &SessionId) -> Option<Arc<Copy>> {
+    /// Waits until the files are read, and until a change that is under way is complete.
+    async fn until_settled(&self) {
+        drop(self.turn().await);
+    }
+
+    fn get(&self, name: &SessionId) -> Option<Arc<CatalogCopy>> {
         self.copies.lock().get(name).cloned()
     }
 
-    fn all(&self) -> Vec<Arc<Copy>> {
+    fn all(&self) -> Vec<Arc<CatalogCopy>> {
         self.copies.lock().values().cloned().collect()
     }
 
-    /// The caller must have the turn.
-    async fn set(&self, name: &SessionId, copy: Option<Copy>) -> Result<(), Failure> {
+    /// Stores a copy durably, or with `None` removes it. The caller must have the
+    /// [turn](Self::turn).
+    async fn set(&self, name: &SessionId, copy: Option<CatalogCopy>) -> Result<(), Failure> {
         let copy = copy.map(Arc::new);
         if copy != self.get(name) {
             CATALOG.write(&self.disk, file_of(name.as_str()), copy.clone()).await?;
@@ -106,21 +118,29 @@ impl Catalog {
     }
 }
 
-impl Copy {
+impl CatalogCopy {
     /// Its entry, with the pending point.
     fn whole(&self) -> CatalogEntry {
         let mut entry = self.entry.clone();
-        entry.session.version = entry.session.version.max(self.pending.is_some().into());
-        entry.session.points.extend(self.pending.clone());
+        if let Some(pending) = &self.pending {
+            // Version 0 would mean that there is only a project, and no session.
+            entry.session.version = entry.session.version.max(1);
+            entry.session.points.push(pending.clone());
+        }
         entry
     }
 
-    /// What stays of this copy when another entry arrives.
+    /// This copy with a newer entry. The pending point stays until the entry has caught up with it.
     fn with(&self, entry: CatalogEntry) -> Self {
-        let is_news = |point: &Point| entry.session.points.iter().all(|known| known.id < point.id);
-        let (pending, mut archives) = (self.pending.clone().filter(is_news), self.archives.clone());
+        let is_newer = |point: &Point| entry.session.points.iter().all(|known| known.id < point.id);
+        let pending = self.pending.clone().filter(is_newer);
+        let mut archives = self.archives.clone();
         archives.retain(|id, _| entry.session.point(*id).is_some());
         Self { entry, pending, archives, ..*self }
+    }
+
+    fn new(node: NodeId, generation: u64, entry: CatalogEntry) -> Self {
+        Self { node, generation, entry, pending: None, archives: BTreeMap::new() }
     }
 }
 
@@ -130,44 +150,64 @@ impl Points {
         self.core.group.with_state(|state| state.recovery.generation)
     }
 
-    /// `generation`: as the sender knows it.
+    /// Applies a change to the catalog. `generation`: the recoveries that the sender knows of.
     pub(super) async fn take_news(
         self: &Arc<Self>,
         generation: u64,
         news: CatalogNews,
     ) -> Result<(), Failure> {
         let _turn = self.catalog.turn().await;
+        // A group that has lost its log must not overwrite the copies that can restore it.
         if generation != self.generation() || self.has_unoffered_copies(generation) {
-            return Err(Failure::passing("a recovery is under way"));
+            return Err(Failure::transient("a recovery is under way"));
         }
-        let first =
-            |entry| Copy { node: self.core.me, generation, entry, pending: None, archives: BTreeMap::new() };
+
         match news {
             CatalogNews::Entry(entry) => {
-                let (name, known) = (entry.session.name.clone(), self.catalog.get(&entry.session.name));
-                if known.as_ref().is_none_or(|known| known.entry.age <= entry.age) {
-                    let copy = known.map_or_else(|| first(entry.clone()), |known| known.with(entry.clone()));
-                    self.catalog.set(&name, Some(copy)).await?;
-                    self.look(name, Duty::Supply);
-                }
+                let name = entry.session.name.clone();
+                let copy = match self.catalog.get(&name) {
+                    Some(known) if known.entry.age > entry.age => return Ok(()),
+                    Some(known) => known.with(entry),
+                    None => CatalogCopy::new(self.core.me, generation, entry),
+                };
+                self.catalog.set(&name, Some(copy)).await?;
+                self.look(name, Duty::Supply);
+                Ok(())
             }
-            CatalogNews::Only { group, age, names } => {
-                let groups = self.router.groups()?;
-                for copy in self.catalog.all().iter().filter(|it| it.entry.age <= age) {
-                    let name = &copy.entry.session.name;
-                    // The leader does not know yet that this node holds a pending point.
-                    let is_awaited =
-                        copy.pending.as_ref().is_some_and(|it| age.1.0 < it.taken.0 + PENDING_MS_MAX);
-                    if groups.group_of(name.partition()) == group && !names.contains(name) && !is_awaited {
-                        self.catalog.set(name, None).await?;
-                    }
-                }
-            }
+            CatalogNews::Only { group, age, names } => self.remove_copies_except(&names, group, age).await,
             CatalogNews::Point { session, point } => {
                 let name = session.name.clone();
-                let alone = || first(CatalogEntry::of_session(session, (0, LogTime(0))));
-                let known = self.catalog.get(&name).map_or_else(alone, |known| (*known).clone());
-                self.catalog.set(&name, Some(Copy { pending: Some(point), ..known })).await?;
+                let copy = match self.catalog.get(&name) {
+                    Some(known) => CatalogCopy::clone(&known),
+                    None => {
+                        // With the lowest age, any entry from the leader replaces this one.
+                        let entry = CatalogEntry::of_session(session, (0, LogTime(0)));
+                        CatalogCopy::new(self.core.me, generation, entry)
+                    }
+                };
+                self.catalog.set(&name, Some(CatalogCopy { pending: Some(point), ..copy })).await
+            }
+        }
+    }
+
+    /// Removes the copies of a group that its leader has not listed in `names`, as of `age`.
+    async fn remove_copies_except(
+        &self,
+        names: &BTreeSet<SessionId>,
+        group: GroupId,
+        age: GroupAge,
+    ) -> Result<(), Failure> {
+        let groups = self.router.groups()?;
+        let (_, listed_at) = age;
+        for copy in self.catalog.all() {
+            let name = &copy.entry.session.name;
+            let is_unlisted = groups.group_of(name.partition()) == group && !names.contains(name);
+            let is_newer_than_list = copy.entry.age > age;
+            // The leader does not know yet that this node holds a pending point.
+            let is_awaited =
+                copy.pending.as_ref().is_some_and(|pending| listed_at.0 < pending.taken.0 + PENDING_MS_MAX);
+            if is_unlisted && !is_newer_than_list && !is_awaited {
+                self.catalog.set(name, None).await?;
             }
         }
         Ok(())
@@ -177,7 +217,7 @@ impl Points {
     pub(crate) fn catalogued(&self, is_meant: impl Fn(GroupId) -> bool) -> Vec<CatalogEntry> {
         let Ok(groups) = self.router.groups() else { return Vec::new() };
         let all = self.catalog.all();
-        let meant = all.iter().filter(|it| is_meant(groups.group_of(it.entry.session.name.partition())));
+        let meant = all.iter().filter(|copy| is_meant(groups.group_of(copy.entry.session.name.partition())));
         meant.map(|copy| copy.whole()).collect()
     }
 

@@ -11,7 +11,7 @@ use longshore_model::operations::SessionId;
 use longshore_model::partition::{CatalogEntry, PartitionState, WorkVersion};
 use parking_lot::Mutex;
 
-use super::CatalogNews;
+use super::{CatalogNews, GroupAge};
 use crate::fleet::ring::Replicas;
 use crate::points::Points;
 
@@ -19,49 +19,91 @@ const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// In a fleet of this size, the loss of one host can empty a group, so all have every copy.
 const SMALL_FLEET: usize = 2;
 
-/// The entries that a node should have, each with its hash.
-type Share = BTreeMap<SessionId, (blake3::Hash, Arc<CatalogEntry>)>;
+#[derive(Clone)]
+struct HashedEntry {
+    /// Of the entry without its age, which changes with every command of the group.
+    hash: blake3::Hash,
+    entry: Arc<CatalogEntry>,
+}
 
-/// What a node has confirmed, and the last reading at which that was its share.
-/// `None`: it is being sent.
-type Confirmed = Option<(BTreeMap<SessionId, blake3::Hash>, u64)>;
+/// The entries that one node should have.
+type Share = BTreeMap<SessionId, HashedEntry>;
+type Hashes = BTreeMap<SessionId, blake3::Hash>;
+
+/// How far a node is with its share.
+enum Delivery {
+    Sending,
+    Confirmed {
+        hashes: Hashes,
+        /// The last [`LedGroup::reading`] at which that was still its share.
+        reading: u64,
+    },
+}
+
+/// What the shares of a group follow from.
+#[derive(Clone, Copy, PartialEq)]
+struct Basis {
+    version: WorkVersion,
+    members: usize,
+}
 
 /// One for each group that this node leads, for as long as it does.
 #[derive(Default)]
-struct Led {
-    /// The version of the replica's state, and the number of members, that `shares` follow from.
-    read_at: Option<(WorkVersion, usize)>,
-    age: (u64, longshore_core::machine::LogTime),
+struct LedGroup {
+    basis: Option<Basis>,
+    age: GroupAge,
     shares: BTreeMap<NodeId, Share>,
-    /// Counts how often they were read.
+    /// Counts how often the shares were read from the group's state.
     reading: u64,
-    /// Only then a node may have a copy that it needs no more.
+    /// The group has had an application. Otherwise no node can have a copy to remove.
     was_used: bool,
-    confirmed: Arc<Mutex<BTreeMap<NodeId, Confirmed>>>,
+    deliveries: Arc<Mutex<BTreeMap<NodeId, Delivery>>>,
 }
 
-/// See the module's docs. One per node.
+/// Keeps the catalogs of all nodes up to date with the groups that this node leads. One per node.
 pub(crate) struct CatalogPublisher {
     points: Arc<Points>,
     replicas: Arc<Replicas>,
-    led: BTreeMap<GroupId, Led>,
+    led: BTreeMap<GroupId, LedGroup>,
 }
 
-impl Led {
+impl LedGroup {
+    /// Works out each node's share from the group's state.
     fn read(&mut self, state: &PartitionState, members: &[NodeId]) {
-        (self.age, self.shares) = (state.age(), BTreeMap::new());
+        self.age = state.age();
+        self.shares.clear();
         self.reading += 1;
+
         for name in state.applications() {
             let entry = state.catalog_entry(name);
             let nodes =
                 if members.len() <= SMALL_FLEET { members.iter().copied().collect() } else { entry.nodes() };
             let bytes = codec::encode(&(&entry.session, &entry.project, &entry.runs)).unwrap_or_default();
-            let hashed = (blake3::hash(&bytes), Arc::new(entry.shortened()));
+            let hashed = HashedEntry { hash: blake3::hash(&bytes), entry: Arc::new(entry.shortened()) };
             for node in nodes {
                 self.shares.entry(node).or_default().insert(name.clone(), hashed.clone());
             }
         }
         self.was_used |= !self.shares.is_empty() || state.projects().was_used();
+    }
+
+    /// The messages that bring a node from what it has `confirmed`, if that is known, to its share.
+    fn news(&self, group: GroupId, share: &Share, confirmed: Option<&Hashes>) -> Vec<CatalogNews> {
+        let mut news = Vec::new();
+        for (name, HashedEntry { hash, entry }) in share {
+            let is_known = confirmed.and_then(|hashes| hashes.get(name)) == Some(hash);
+            if !is_known {
+                news.push(CatalogNews::Entry(CatalogEntry::clone(entry)));
+            }
+        }
+
+        let may_have_others =
+            confirmed.is_none_or(|hashes| hashes.keys().any(|name| !share.contains_key(name)));
+        if may_have_others {
+            let names = BTreeSet::from_iter(share.keys().cloned());
+            news.push(CatalogNews::Only { group, age: self.age, names });
+        }
+        news
     }
 }
 
@@ -74,63 +116,76 @@ impl CatalogPublisher {
     pub(crate) async fn run(mut self) {
         loop {
             Runtime::sleep(PASS_INTERVAL).await;
-            let (core, led) = (&self.points.core, self.replicas.led());
+            let core = &self.points.core;
+            let led = self.replicas.led();
             self.led.retain(|group, _| led.iter().any(|(other, _)| other == group));
             if led.is_empty() || core.formats.agreed() < FormatLevel::V0_16 {
                 continue;
             }
+
             let members: Vec<NodeId> =
-                core.group.with_state(|state| state.membership.members().map(|it| it.id).collect());
+                core.group.with_state(|state| state.membership.members().map(|member| member.id).collect());
             for (group, replica) in led {
                 let known = self.led.entry(group).or_default();
-                let basis = (replica.with_state(PartitionState::work_version), members.len());
-                if known.read_at.replace(basis) != Some(basis) {
+                let basis = Basis {
+                    version: replica.with_state(PartitionState::work_version),
+                    members: members.len(),
+                };
+                if known.basis != Some(basis) {
+                    known.basis = Some(basis);
                     replica.with_state(|state| known.read(state, &members));
                 }
-                for node in members.iter().filter(|_| known.was_used) {
-                    publish(&self.points, group, known, *node);
+                if known.was_used {
+                    for node in &members {
+                        publish(&self.points, group, known, *node);
+                    }
                 }
             }
         }
     }
 }
 
-/// Returns at once. A node that does not answer gets everything again when it returns.
-fn publish(points: &Arc<Points>, group: GroupId, led: &Led, node: NodeId) {
-    let (mut all, none) = (led.confirmed.lock(), Share::new());
-    let share = led.shares.get(&node).unwrap_or(&none);
-    let hashes = || share.values().map(|(hash, _)| *hash);
-    let had = match all.get_mut(&node) {
-        Some(None) => return,
-        _ if points.core.peer_state(node) != PeerState::Alive => return drop(all.remove(&node)),
-        Some(Some((_, reading))) if *reading == led.reading => return,
-        Some(Some((had, reading))) if had.values().copied().eq(hashes()) && had.keys().eq(share.keys()) => {
+/// Begins to send a node what it lacks of its share, and returns at once. A node that does not
+/// answer gets everything again when it returns.
+fn publish(points: &Arc<Points>, group: GroupId, led: &LedGroup, node: NodeId) {
+    let mut deliveries = led.deliveries.lock();
+    if matches!(deliveries.get(&node), Some(Delivery::Sending)) {
+        return;
+    }
+    if points.core.peer_state(node) != PeerState::Alive {
+        deliveries.remove(&node);
+        return;
+    }
+
+    let no_share = Share::new();
+    let share = led.shares.get(&node).unwrap_or(&no_share);
+    if let Some(Delivery::Confirmed { hashes, reading }) = deliveries.get_mut(&node) {
+        let is_up_to_date = *reading == led.reading
+            || hashes.iter().eq(share.iter().map(|(name, hashed)| (name, &hashed.hash)));
+        if is_up_to_date {
             *reading = led.reading;
             return;
         }
-        _ => all.insert(node, None).flatten().map(|(had, _)| had),
-    };
-    let sent = (share.keys().cloned().zip(hashes()).collect(), led.reading);
-    let is_news = |name, hash| had.as_ref().and_then(|had| had.get(name)) != Some(hash);
-    let changed = share.iter().filter(|(name, (hash, _))| is_news(*name, hash));
-    let mut news: Vec<_> = changed.map(|(_, (_, entry))| CatalogNews::Entry((**entry).clone())).collect();
-    if had.as_ref().is_none_or(|had| had.keys().any(|name| !share.contains_key(name))) {
-        news.push(CatalogNews::Only {
-            group,
-            age: led.age,
-            names: BTreeSet::from_iter(share.keys().cloned()),
-        });
     }
-    let (points, confirmed) = (Arc::clone(points), Arc::clone(&led.confirmed));
 
+    let news = match deliveries.insert(node, Delivery::Sending) {
+        Some(Delivery::Confirmed { hashes, .. }) => led.news(group, share, Some(&hashes)),
+        _ => led.news(group, share, None),
+    };
+    let hashes = share.iter().map(|(name, hashed)| (name.clone(), hashed.hash)).collect();
+    let confirmed = Delivery::Confirmed { hashes, reading: led.reading };
+
+    let points = Arc::clone(points);
+    let deliveries = Arc::clone(&led.deliveries);
     Runtime::run_task("send copies of applications", async move {
-        for news in news {
-            if let Err(failure) = points.tell_news(node, Box::new(news)).await {
+        for message in news {
+            if let Err(failure) = points.tell_news(node, Box::new(message)).await {
                 tracing::debug!(%group, %failure, "cannot send the copy of an application; retrying");
                 Runtime::sleep(PASS_INTERVAL).await;
-                return drop(confirmed.lock().remove(&node));
+                deliveries.lock().remove(&node);
+                return;
             }
         }
-        confirmed.lock().insert(node, Some(sent));
+        deliveries.lock().insert(node, confirmed);
     });
 }

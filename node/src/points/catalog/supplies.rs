@@ -10,74 +10,101 @@ use longshore_model::layers::ImageKey;
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::Point;
 
-use super::Copy;
+use super::CatalogCopy;
 use crate::containers::images::{Duty, DutyKind, PointImages, Sharing};
 use crate::points::Points;
 use crate::points::calls::Digest;
 use crate::points::contents::project_in;
 use crate::points::failure::Failure;
 use crate::points::payload::Payload;
+use crate::points::source::root_of;
 
-/// Only a new point is read from the disk.
+/// A report is cheap, since only a new point is read from the disk.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 struct ImagesOfPoint {
-    /// Of all its services: a restore brings them back, also after `down`.
+    /// The fleet must keep the images of all its services: a restore brings them back, also after
+    /// `down`.
     needed: Vec<ImageKey>,
-    /// Of its runs with volumes, which a failover starts.
+    /// This node's engine should have the images of its runs with volumes, which a failover starts.
     loads: Vec<Duty>,
 }
 
 impl Points {
-    /// After a failure, the next change of the session lets it try again.
+    /// Fetches what the session's newest point needs, if this node holds that point. After a
+    /// failure, the next change of the session lets it try again.
     pub(in crate::points) async fn supply(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
-        let Some(copy) = self.catalog.get(name).filter(|_| self.host().is_ok()) else { return Ok(()) };
-        let is_held = |point: &&Point| point.complete().any(|it| it == self.core.me);
-        let newest = copy.entry.session.newest().filter(is_held);
-        let Some(point) = newest.filter(|point| !copy.archives.contains_key(&point.id)) else {
+        let Some(copy) = self.catalog.get(name) else { return Ok(()) };
+        let Some(point) = copy.entry.session.newest() else { return Ok(()) };
+        let has_engine = self.volume_host().is_ok();
+        let is_held = point.complete().any(|holder| holder == self.core.me);
+        let is_supplied = copy.archives.contains_key(&point.id);
+        if !has_engine || !is_held || is_supplied {
             return Ok(());
-        };
-        let (runs, mut archives) = (Payload::of(&self.source(point).await?.root)?.runs, BTreeSet::new());
+        }
+
+        let runs = Payload::of(&self.source(point).await?.root)?.runs;
+        let mut archives = BTreeSet::new();
         for run in &runs {
             self.provide(run, Some(Sharing::Once)).await?;
-            let setups = run.plan.spec.container.service.iter();
-            archives.extend(setups.flat_map(|setup| setup.archives()).map(|archive| archive.digest));
+            if let Some(setup) = &run.plan.spec.container.service {
+                archives.extend(setup.archives().map(|archive| archive.digest));
+            }
         }
+
+        // The copy may have changed meanwhile.
         let _turn = self.catalog.turn().await;
-        let Some(mut copy) = self.catalog.get(name).map(|it| Copy::clone(&it)) else { return Ok(()) };
-        copy.archives.insert(point.id, archives);
-        self.catalog.set(name, Some(copy)).await
+        let Some(present) = self.catalog.get(name) else { return Ok(()) };
+        let mut updated = CatalogCopy::clone(&present);
+        updated.archives.insert(point.id, archives);
+        self.catalog.set(name, Some(updated)).await
     }
 
-    /// Says which images the points of this holder need. Runs until the node stops.
+    /// Tells the image store which images this holder's points need. Runs until the node stops.
     pub(crate) async fn report_images(self: Arc<Self>) {
-        let mut by_root: BTreeMap<Digest, ImagesOfPoint> = BTreeMap::new();
+        let mut by_root = BTreeMap::new();
         loop {
             Runtime::sleep(REPORT_EVERY).await;
-            drop(self.catalog.turn().await);
-            let mut known = std::mem::take(&mut by_root);
-            let mut images = PointImages { is_complete: true, ..PointImages::default() };
-            for copy in self.catalog.all() {
-                let session = &copy.entry.session;
-                for point in session.points.iter().filter(|it| it.holder(self.core.me).is_some()) {
-                    let of_point = match known.remove(&point.root.0) {
-                        Some(known) => Some(known),
-                        None => Box::pin(self.images_of(point)).await,
-                    };
-                    let Some(of_point) = of_point else {
-                        images.is_complete &= point.is_damaged;
-                        continue;
-                    };
-                    images.needed.extend(of_point.needed.clone());
-                    // A session that was removed does not fail over.
-                    if session.newest().is_some_and(|it| it.id == point.id) && !copy.entry.runs.is_empty() {
-                        images.duties.extend(of_point.loads.iter().cloned());
-                    }
-                    by_root.insert(point.root.0, of_point);
-                }
-            }
+            self.catalog.until_settled().await;
+            let images = self.images_of_held_points(&mut by_root).await;
             self.lifecycle.hosting.layers().keep_for_points(images);
         }
+    }
+
+    /// `by_root` keeps what was read of each point for the next call, and loses the removed points.
+    async fn images_of_held_points(
+        self: &Arc<Self>,
+        by_root: &mut BTreeMap<Digest, ImagesOfPoint>,
+    ) -> PointImages {
+        let mut known = std::mem::take(by_root);
+        let mut images = PointImages { is_complete: true, ..PointImages::default() };
+        for copy in self.catalog.all() {
+            let session = &copy.entry.session;
+            for point in &session.points {
+                if point.holder(self.core.me).is_none() {
+                    continue;
+                }
+                let root = root_of(point).digest;
+                let of_point = match known.remove(&root) {
+                    Some(known) => Some(known),
+                    None => Box::pin(self.images_of(point)).await,
+                };
+                let Some(of_point) = of_point else {
+                    // A damaged point may never be readable, and must not block the list for good.
+                    images.is_complete &= point.is_damaged;
+                    continue;
+                };
+
+                images.needed.extend(of_point.needed.clone());
+                // A session that was removed has no runs, and does not fail over.
+                let is_newest = session.newest().is_some_and(|newest| newest.id == point.id);
+                if is_newest && !copy.entry.runs.is_empty() {
+                    images.duties.extend(of_point.loads.iter().cloned());
+                }
+                by_root.insert(root, of_point);
+            }
+        }
+        images
     }
 
     /// `None`: this node has no complete copy of the point, or cannot read it.
@@ -92,14 +119,15 @@ impl Points {
         let loads = Vec::from_iter(duties.filter(|duty| duty.origin.is_some()));
 
         let services = project_in(root).ok()?.unwrap_or_default().services;
-        let of_services = services.iter().flat_map(|it| it.container.stored_images()).map(|(image, _)| image);
+        let of_services =
+            services.iter().flat_map(|service| service.container.stored_images()).map(|(image, _)| image);
         let all = loads.iter().map(|duty| duty.image.clone()).chain(of_services);
         Some(ImagesOfPoint { needed: all.map(|image| ImageKey::of(&image)).collect(), loads })
     }
 
     /// The archives that the points of this holder need.
     pub(crate) async fn archives(&self) -> Vec<Digest> {
-        drop(self.catalog.turn().await);
+        self.catalog.until_settled().await;
         self.catalog.all().iter().flat_map(|copy| copy.archives.values().flatten().copied()).collect()
     }
 }

@@ -21,9 +21,9 @@ use parking_lot::Mutex;
 
 pub(crate) use self::plan::{Order, Parcel, Plan};
 use super::Points;
-use super::calls::Duty;
+use super::calls::{Duty, SessionDuty};
 use super::failure::{Failure, blocking};
-use super::filling::fill_volume;
+use super::filling::{VolumeFill, fill_volume};
 use super::progress::Progress;
 use crate::ports::VolumeError;
 
@@ -46,14 +46,15 @@ pub(crate) enum Stage {
 impl Plan {
     /// What the log must have before the first copy.
     pub(crate) fn beginning(&self, node: longshore_core::NodeId) -> Parting {
-        let destinations = self.parcels.iter().map(|it| it.destination.clone()).collect();
-        let with_copy = self.parcels.iter().filter(|it| it.is_due || it.is_folder());
-        Parting::Begin { node, destinations, temporary: with_copy.map(|it| it.temporary.clone()).collect() }
+        let destinations = self.parcels.iter().map(|parcel| parcel.destination.clone()).collect();
+        let with_copy = self.parcels.iter().filter(|parcel| parcel.is_due || parcel.is_folder());
+        let temporary = with_copy.map(|parcel| parcel.temporary.clone()).collect();
+        Parting::Begin { node, destinations, temporary }
     }
 }
 
 impl Points {
-    /// Returns at once. A copy that is under way goes on in place of this one.
+    /// Begins to copy in the background. Does nothing if the project has a copy under way.
     pub(crate) fn begin_hand_back(self: &Arc<Self>, order: Order, plan: Plan) {
         let name = order.project.name.clone();
         let transfer = Arc::new(Transfer { order, progress: Progress::new(), outcome: Mutex::default() });
@@ -62,31 +63,40 @@ impl Points {
             return;
         }
         all.insert(name, Arc::clone(&transfer));
+
         let this = Arc::clone(self);
         Runtime::run_task("hand a project back", async move {
             let outcome = this.stop.run_until_cancelled(Box::pin(this.copy_all(&transfer, plan))).await;
-            *transfer.outcome.lock() = Some(outcome.unwrap_or(Err(Failure::passing("the node stops"))));
+            *transfer.outcome.lock() = Some(outcome.unwrap_or(Err(Failure::transient("the node stops"))));
         });
     }
 
     /// Fails if the copy has failed, or is not that of the project's present data.
     pub(crate) fn hand_back_stage(&self, order: &Order) -> Result<Stage, Failure> {
         let transfer = self.hand_backs.lock().get(&order.project.name).cloned();
-        let transfer = transfer.filter(|it| it.order.project.began == order.project.began);
-        let transfer = transfer.ok_or_else(|| Failure::passing("the copy was interrupted"))?;
+        let transfer = transfer.filter(|transfer| transfer.order.project.began == order.project.began);
+        let transfer = transfer.ok_or_else(|| Failure::transient("the copy was interrupted"))?;
+
         let outcome = transfer.outcome.lock().clone();
-        outcome.map_or_else(|| Ok(Stage::Copying(transfer.progress.report())), |it| it.map(Stage::Copied))
+        match outcome {
+            None => Ok(Stage::Copying(transfer.progress.report())),
+            Some(result) => result.map(Stage::Copied),
+        }
     }
 
+    /// Copies each parcel into a temporary volume. A complete copy of a volume then goes to its
+    /// destination. That of a folder stays, for the client to fetch.
     async fn copy_all(self: &Arc<Self>, transfer: &Arc<Transfer>, mut plan: Plan) -> Result<Plan, Failure> {
         let name = &transfer.order.project.name;
-        // The keeper may have read the record while the destinations could still expire.
-        while self.working.lock().contains_key(&(name.clone(), Duty::Keep)) {
+        // The keeper removes expired volumes. It may have read the session's record while the
+        // destinations could still expire.
+        let keeper = SessionDuty { session: name.clone(), duty: Duty::Keep };
+        while self.running_duties.lock().contains_key(&keeper) {
             transfer.progress.begin("waiting for a check of the backups", 0);
             Runtime::sleep(KEEPER_POLL).await;
         }
 
-        let (host, _) = self.host()?;
+        let host = self.volume_host()?;
         for parcel in plan.parcels.iter_mut().filter(|parcel| parcel.is_due) {
             host.remove(&parcel.temporary).await?;
             self.check_room(std::slice::from_ref(parcel)).await?;
@@ -96,6 +106,7 @@ impl Points {
                 let _ = host.remove(&parcel.temporary).await;
                 return Err(failure.at(&parcel.item.to_string()));
             }
+
             if parcel.is_folder() {
                 parcel.source = Some(self.lifecycle.hosting.locate(&parcel.temporary).await?.path);
             } else {
@@ -105,6 +116,7 @@ impl Points {
         Ok(plan)
     }
 
+    /// Fills `copy` from the original if that is on this host, or else from the newest point.
     async fn fill_copy(
         self: &Arc<Self>,
         transfer: &Arc<Transfer>,
@@ -113,7 +125,7 @@ impl Points {
     ) -> Result<(), Failure> {
         let item = &parcel.item;
         if item.node == self.core.me {
-            let original = self.host()?.0.open(&item.on_engine).await?;
+            let original = self.volume_host()?.open(&item.on_engine).await?;
             transfer.progress.begin(format!("copying {item}"), parcel.summary.bytes);
             let transfer = Arc::clone(transfer);
             let stop = self.stop.clone();
@@ -125,19 +137,23 @@ impl Points {
         }
 
         let Order { project, session, .. } = &transfer.order;
+        // Only a point from after `down` has all writes.
         let point = session.newest().filter(|point| point.taken >= project.began);
         let point = point.ok_or_else(|| Failure::lasting("no recovery point has its last writes"))?;
         let source = self.source(point).await?;
         let trees = source.data_trees().await?;
-        let (_, tree) = (trees.into_iter().find(|(name, _)| *name == item.given))
-            .ok_or_else(|| Failure::lasting(format!("the recovery point {} lacks it", point.id)))?;
-        let shown = item.to_string();
-        fill_volume((&source, &transfer.progress), &shown, (copy, None), (Tree::default(), tree)).await
+        let Some((_, wanted)) = trees.into_iter().find(|(name, _)| *name == item.given) else {
+            return Err(Failure::lasting(format!("the recovery point {} lacks it", point.id)));
+        };
+
+        let name = item.to_string();
+        let fill = VolumeFill { name: &name, files: copy, former: None, present: Tree::default(), wanted };
+        fill_volume(&source, &transfer.progress, fill).await
     }
 
     /// Gives a destination the files of its complete copy. Returns the volume with its former ones.
     async fn put_in_place(&self, order: &Order, parcel: &Parcel) -> Result<Option<String>, Failure> {
-        let (host, _) = self.host()?;
+        let host = self.volume_host()?;
         let name = &order.project.name;
         let destination = &parcel.destination;
         self.check_still_down(name, order.project.began).await?;
@@ -169,9 +185,11 @@ impl Points {
         plan: &Plan,
         folders: &BTreeMap<String, String>,
     ) -> Result<Parting, Failure> {
-        let (host, _) = self.host()?;
+        let host = self.volume_host()?;
         let hosting = &self.lifecycle.hosting;
         let me = self.core.me;
+
+        // By service: its anonymous volumes, by the paths at which it mounts them.
         let mut slots: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
         let mut originals = Vec::new();
         for parcel in &plan.parcels {
@@ -191,6 +209,8 @@ impl Points {
                 }
                 _ => {}
             }
+
+            // The log learns which of the project's own volumes are now only leftovers.
             let is_destination = *node == me && *on_engine == parcel.destination;
             let belongs_to_user = *kind == DataKind::External && on_engine == given;
             if !is_destination && !belongs_to_user {
@@ -200,6 +220,7 @@ impl Points {
         for (service, slot) in slots {
             hosting.note_slot(name.as_str(), service, slot).await?;
         }
+
         self.hand_backs.lock().remove(name);
         let volumes = plan.parcels.iter().map(|parcel| parcel.item.given.clone()).collect();
         Ok(Parting::HandedBack { node: me, volumes, originals })

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use longshore_api::overview::words::bytes;
+use longshore_core::NodeId;
 use longshore_model::container::volume_folder;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{DataItem, DataKind, Pin, Project};
@@ -60,21 +61,28 @@ impl Parcel {
 }
 
 impl Order {
-    /// When the project has last taken the files of the destination into account.
-    fn left_ms(&self, item: &DataItem, me: longshore_core::NodeId) -> u64 {
+    /// The wall clock when the project last had the files of an item's destination. Files that
+    /// were written there later are unknown to it, and a hand-back would set them aside.
+    fn left_ms(&self, item: &DataItem, me: NodeId) -> u64 {
         let Self { project, session, .. } = self;
         if let Some((_, path)) = volume_folder(&item.given) {
-            let detached = session.folders.get(&item.given);
-            let detached = detached.filter(|_| project.stores.began_in_place.contains(path));
-            return detached.map_or(project.last_deploy_ms(), |it| it.news_after_ms(self.origin));
+            let began_in_place = project.stores.began_in_place.contains(path);
+            return match session.folders.get(&item.given) {
+                Some(detached) if began_in_place => detached.news_after_ms(self.origin),
+                _ => project.last_deploy_ms(),
+            };
         }
+
+        // The destination may be a volume that the project used until a switch replaced it.
         let generations = &session.generations;
-        let replaced = generations.retained.iter().filter(|it| it.has(me, &item.given));
+        let with_destination =
+            generations.retained.iter().filter(|generation| generation.has(me, &item.given));
+        let replaced_ms = with_destination.filter_map(|generation| generation.replaced_ms).max();
         let switched_ms = generations.start.as_ref().map_or(0, |start| start.unix_ms);
-        replaced.filter_map(|it| it.replaced_ms).max().unwrap_or(switched_ms.max(project.last_deploy_ms()))
+        replaced_ms.unwrap_or(switched_ms.max(project.last_deploy_ms()))
     }
 
-    fn parcel(&self, item: DataItem, me: longshore_core::NodeId) -> Parcel {
+    fn parcel(&self, item: DataItem, me: NodeId) -> Parcel {
         let temporary = format!("{}.hand-back-{}", item.given, self.project.began.0);
         let destination = match item.kind {
             // It looks like a name that the engine has chosen, so a later take-over adopts it.
@@ -94,8 +102,34 @@ impl Order {
     }
 }
 
+/// Why an item does not come along, as far as the records tell. `is_here`: it is on this node.
+/// `knows_services`: the project's record still has the services of its last deploy.
+fn why_it_stays(item: &DataItem, is_here: bool, knows_services: bool) -> Option<&'static str> {
+    let is_unused = knows_services && !item.is_used;
+    match item.kind {
+        DataKind::HostPath => Some("the fleet copies only the absolute paths with `backup: true`"),
+        _ if !is_here && !knows_services => Some("a deploy must precede its hand-back"),
+        DataKind::Anonymous { .. } | DataKind::Folder(_) if is_unused => Some("no service uses it"),
+        _ if !is_here && is_unused => Some("no service uses it"),
+        _ => None,
+    }
+}
+
+/// Fails unless copies of `needed` bytes leave some room on a disk.
+fn check_disk(disk: &str, needed: u64, free: u64) -> Result<(), Failure> {
+    if needed > 0 && needed + SPARE_BYTES > free {
+        return Err(Failure::lasting(format!(
+            "the copies need {}, and {disk} has only {} free",
+            bytes(needed + SPARE_BYTES),
+            bytes(free)
+        )));
+    }
+    Ok(())
+}
+
 impl Points {
-    /// `None`: there is no such volume. Fails if another container than the project's writes to it.
+    /// The size and digest of a volume on this host. `None`: there is no such volume. Fails if
+    /// another container than the project's writes to it.
     pub(in crate::points) async fn summarize(
         &self,
         project: &SessionId,
@@ -118,35 +152,37 @@ impl Points {
     }
 
     async fn summary_of(&self, volume: &str) -> Result<Option<Summary>, Failure> {
-        let files = match self.host()?.0.open(volume).await {
+        let files = match self.volume_host()?.open(volume).await {
             Err(VolumeError::Missing(_)) => return Ok(None),
             files => files?,
         };
         blocking(move || Summary::of(&*files)).await.map(Some)
     }
 
+    /// Sorts the project's data into what comes along and what stays. Changes nothing.
     pub(crate) async fn plan_hand_back(self: &Arc<Self>, order: &Order) -> Result<Plan, Failure> {
         let Order { project, session, force, .. } = order;
         let me = self.core.me;
         let knows_services = !project.last_services().is_empty();
+
         let mut plan = Plan::default();
         for item in project.data_items(session) {
+            let is_here = item.node == me;
+            // Compose finds an absolute path of this host where it is.
+            if is_here && item.kind == DataKind::HostPath {
+                continue;
+            }
             let is_needed = item.is_used || !knows_services;
             let stays = format!("{item} stays on {}", self.name(item.node));
-            let why = match &item.kind {
-                DataKind::HostPath if item.node == me => continue,
-                DataKind::HostPath => "the fleet copies only the absolute paths with `backup: true`",
-                _ if item.node != me && !knows_services => "a deploy must precede its hand-back",
-                DataKind::Anonymous { .. } | DataKind::Folder(_) if !is_needed => "no service uses it",
-                _ if item.node != me && !is_needed => "no service uses it",
-                _ => match Box::pin(self.check_parcel(order, order.parcel(item, me))).await? {
-                    Some(parcel) => {
-                        plan.objections.extend(self.newer_files(order, &parcel).await?);
-                        plan.parcels.push(parcel);
-                        continue;
-                    }
-                    None => "it no longer exists there",
-                },
+
+            let why = if let Some(why) = why_it_stays(&item, is_here, knows_services) {
+                why
+            } else if let Some(parcel) = Box::pin(self.check_parcel(order, order.parcel(item, me))).await? {
+                plan.objections.extend(self.newer_files(order, &parcel).await?);
+                plan.parcels.push(parcel);
+                continue;
+            } else {
+                "it no longer exists there"
             };
             if is_needed && !force {
                 plan.objections.push(format!("{stays}, since {why}"));
@@ -154,26 +190,41 @@ impl Points {
             plan.left_behind.push(format!("{stays}: {why}"));
         }
 
-        let is_anonymous = |it: &Parcel| matches!(it.item.kind, DataKind::Anonymous { .. });
-        let has_anonymous = plan.parcels.iter().any(is_anonymous);
-        let of_compose = self.lifecycle.hosting.containers_of_compose(project.name.as_str()).await?;
-        if let Some(container) = of_compose.iter().find(|it| it.is_up || has_anonymous) {
-            return Err(Failure::lasting(format!(
+        self.check_containers_of_compose(project, &plan.parcels).await?;
+        self.check_destinations(project, &plan.parcels).await?;
+        self.check_room(&plan.parcels).await?;
+        Ok(plan)
+    }
+
+    /// Fails if Compose has a container that would go on with other data. Even a stopped one keeps
+    /// its own anonymous volumes.
+    async fn check_containers_of_compose(
+        &self,
+        project: &Project,
+        parcels: &[Parcel],
+    ) -> Result<(), Failure> {
+        let has_anonymous =
+            parcels.iter().any(|parcel| matches!(parcel.item.kind, DataKind::Anonymous { .. }));
+        let containers = self.lifecycle.hosting.containers_of_compose(project.name.as_str()).await?;
+        match containers.iter().find(|container| container.is_up || has_anonymous) {
+            Some(container) => Err(Failure::lasting(format!(
                 "Compose has the container {}, which may have other data; remove it with `docker compose down`",
                 container.name
-            )));
+            ))),
+            None => Ok(()),
         }
-        self.check_destinations(project, &plan.parcels).await?;
-        self.check_room(&plan.parcels).await.map(|()| plan)
     }
 
     /// Fails if a volume that gets other files belongs to somebody else.
     async fn check_destinations(&self, project: &Project, parcels: &[Parcel]) -> Result<(), Failure> {
         let mut others = self.router.projects().await?;
         others.retain(|other| other.project.name != project.name);
-        for Parcel { destination, .. } in parcels.iter().filter(|it| it.is_due && !it.is_folder()) {
+        for Parcel { destination, .. } in parcels.iter().filter(|parcel| parcel.is_due && !parcel.is_folder())
+        {
             let pin = Pin::of_volume(destination);
-            if let Some(other) = others.iter().find(|it| it.project.data.get(&pin) == Some(&self.core.me)) {
+            if let Some(other) =
+                others.iter().find(|other| other.project.data.get(&pin) == Some(&self.core.me))
+            {
                 return Err(Failure::lasting(format!(
                     "the volume {destination} of this host has the data of the project {}; use another host",
                     other.project.name
@@ -184,7 +235,7 @@ impl Points {
         Ok(())
     }
 
-    /// A running container would keep the former files.
+    /// Fails if a container outside the project runs with a volume. It would keep the former files.
     pub(super) async fn check_unused(&self, project: &SessionId, volume: &str) -> Result<(), Failure> {
         let users = self.lifecycle.hosting.other_users(project.as_str(), volume).await?;
         match users.iter().find(|user| user.is_up) {
@@ -195,7 +246,7 @@ impl Points {
         }
     }
 
-    /// `None`: its volume is missing.
+    /// Fills in a parcel's size, and whether this node must copy it. `None`: its volume is missing.
     async fn check_parcel(
         self: &Arc<Self>,
         order: &Order,
@@ -212,6 +263,7 @@ impl Points {
             parcel.source = Some(self.lifecycle.hosting.locate(&on_engine).await?.path);
             return Ok(self.summary_of(&on_engine).await?.map(|summary| Parcel { summary, ..parcel }));
         }
+
         let call = Call::Summarize { project: name.clone(), volume: on_engine.clone() };
         let Some(summary) = self.ask::<Option<Summary>>(node, call).await? else { return Ok(None) };
         parcel.summary = summary;
@@ -231,7 +283,7 @@ impl Points {
         if order.force || !parcel.is_due || parcel.is_folder() {
             return Ok(None);
         }
-        let files = match self.host()?.0.open(&parcel.destination).await {
+        let files = match self.volume_host()?.open(&parcel.destination).await {
             Err(VolumeError::Missing(_)) => return Ok(None),
             files => files?,
         };
@@ -245,22 +297,17 @@ impl Points {
 
     /// Fails unless this host has room for the copies that the node makes.
     pub(super) async fn check_room(&self, parcels: &[Parcel]) -> Result<(), Failure> {
-        let needed = |is_folder: bool| {
-            let due = parcels.iter().filter(|it| it.is_due && it.is_folder() == is_folder);
-            due.map(|it| it.summary.bytes).sum::<u64>()
-        };
+        let due = || parcels.iter().filter(|parcel| parcel.is_due);
+        let volume_bytes: u64 =
+            due().filter(|parcel| !parcel.is_folder()).map(|parcel| parcel.summary.bytes).sum();
+        let folder_bytes: u64 =
+            due().filter(|parcel| parcel.is_folder()).map(|parcel| parcel.summary.bytes).sum();
+
+        let free_for_volumes = self.volume_host()?.free_bytes().await?;
         let store = Arc::clone(&self.store);
-        let disks = [
-            ("Docker's disk", needed(false), self.host()?.0.free_bytes().await?),
-            ("the node's disk", needed(true), blocking(move || store.room()).await?),
-        ];
-        match disks.into_iter().find(|(_, needed, free)| *needed > 0 && needed + SPARE_BYTES > *free) {
-            Some((disk, needed, free)) => Err(Failure::lasting(format!(
-                "the copies need {}, and {disk} has only {} free",
-                bytes(needed + SPARE_BYTES),
-                bytes(free)
-            ))),
-            None => Ok(()),
-        }
+        let free_for_folders = blocking(move || store.room()).await?;
+
+        check_disk("Docker's disk", volume_bytes, free_for_volumes)?;
+        check_disk("the node's disk", folder_bytes, free_for_folders)
     }
 }

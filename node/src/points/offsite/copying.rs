@@ -12,6 +12,7 @@ use longshore_volumes::{PackInfo, Root};
 
 use crate::offsite::OpenTarget;
 use crate::points::Points;
+use crate::points::calls::Digest;
 use crate::points::failure::Failure;
 use crate::points::payload::Application;
 use crate::points::progress::Progress;
@@ -26,6 +27,7 @@ fn name_of(point: &Point) -> PointName {
     PointName { unix_ms: point.unix_ms, id: point.id.to_string() }
 }
 
+/// Uploads one pack. One with lists of files is stored twice, since its loss would cost all files.
 pub(super) async fn put_pack(
     target: &Target,
     session: &str,
@@ -47,48 +49,49 @@ struct Uploaded {
 }
 
 impl Points {
+    /// Copies the point `id` to a target, and then deletes old copies. Returns the record of the
+    /// new copy.
     pub(super) async fn copy_out(
         self: &Arc<Self>,
-        OpenTarget { name, record, target, .. }: &OpenTarget,
+        open: &OpenTarget,
         info: &SessionInfo,
         id: PointId,
         progress: &Progress,
     ) -> Result<OffsiteCopy, Failure> {
-        let (session, point) =
-            (info.session.name.as_str(), info.session.point(id).ok_or(SessionError::NoPoint(id))?);
+        let OpenTarget { name, record, target, .. } = open;
+        let session = info.session.name.as_str();
+        let point = info.session.point(id).ok_or(SessionError::NoPoint(id))?;
+
         progress.begin(format!("listing {name}"), 0);
         target.check_marker().await?;
-        let mut there = target.points(session).await?;
-        there.retain(|stored| stored.writer.0 == record.writer);
-        let is_owed = |it: &&Point| {
-            let is_there = there.iter().any(|stored| stored.name == name_of(it));
-            it.is_pinned && it.reason.is_own() && !it.is_damaged && !is_there && it.id != id
-        };
-        // These come first: one may be the last of a volume that is empty in the newest point.
-        let mut owed = Ok(());
-        for pinned in Vec::from_iter(info.session.points.iter().filter(is_owed)) {
-            owed = owed.and(self.upload(target, session, pinned, progress).await.map(drop));
-        }
+        let listing = target.points(session).await?;
+        let in_target = Vec::from_iter(
+            listing.into_iter().filter(|stored| stored.writer.0 == record.writer).map(|stored| stored.name),
+        );
+
+        // Pinned points come first: one may be the last of a volume that is empty in the newest
+        // point. But their failure must not keep the newest point from being copied.
+        let pinned_result = self.upload_pinned(target, &info.session, &in_target, id, progress).await;
         let Uploaded { source, archived_packs } = self.upload(target, session, point, progress).await?;
-        owed?;
+        pinned_result?;
 
         // The next attempt finds neither fault, so each is reported once.
+        let earlier = info.session.backup.copy_in(name, record.writer);
         if archived_packs > 0 {
             return Err(Failure::lasting(format!(
                 "the bucket had archived {archived_packs} of the packs of {id}, and they are uploaded again; \
                  remove the lifecycle rule that changes their storage class"
             )));
         }
-        if there.is_empty() && info.session.backup.copy_in(name, record.writer).is_some() {
+        if in_target.is_empty() && earlier.is_some() {
             return Err(Failure::lasting(format!(
                 "{id} is copied, but all earlier copies have vanished from {name}"
             )));
         }
 
-        let lacks = Application::of(&source.root)?.map(|it| it.lacks.join(", ")).filter(|it| !it.is_empty());
-        let earlier = info.session.backup.copy_in(name, record.writer);
-        let older_points = there.iter().filter(|stored| stored.name != name_of(point)).count();
-        // Only the deletion learns the true figures.
+        let lacks = Application::of(&source.root)?.map(|application| application.lacks.join(", "));
+        let older_points = in_target.iter().filter(|stored| **stored != name_of(point)).count();
+        // The figures are estimates. Only the deletion learns the true ones.
         let copy = OffsiteCopy {
             target: name.clone(),
             writer: record.writer,
@@ -97,26 +100,61 @@ impl Points {
             unix_ms: point.unix_ms,
             has_data: point.reason.has_data(),
             points: older_points as u32 + 1,
-            bytes: earlier.map_or(point.bytes, |it| it.bytes),
-            archived_packs: earlier.map(|it| it.archived_packs).unwrap_or_default(),
-            lost_packs: earlier.map(|it| it.lost_packs).unwrap_or_default(),
+            bytes: earlier.map_or(point.bytes, |earlier| earlier.bytes),
+            archived_packs: earlier.map(|earlier| earlier.archived_packs).unwrap_or_default(),
+            lost_packs: earlier.map(|earlier| earlier.lost_packs).unwrap_or_default(),
             failed_prune: None.into(),
-            lacks,
+            lacks: lacks.filter(|lacks| !lacks.is_empty()),
         };
 
         progress.begin("deleting old copies", 0);
-        match self.prune(target, info, &copy).await {
-            Ok(pruned) => Ok(self.with_figures(copy, &pruned)),
-            Err(failure) if self.router.knows(FormatLevel::V0_28) => {
-                tracing::warn!(session, %failure, "cannot delete old copies in a target");
-                let error = Some(failure.at(&self.name(self.core.me)).text);
-                let failed = OffsiteAttempt { error, ..OffsiteAttempt::default() };
-                Ok(OffsiteCopy { failed_prune: Some(failed).into(), ..copy })
-            }
-            Err(failure) => {
-                Err(Failure { text: format!("{id} is copied, but old copies stay: {failure}"), ..failure })
+        self.prune_after_copy(target, info, copy).await
+    }
+
+    /// Uploads the pinned points that are not `in_target`, other than `newest`. Tries all of them,
+    /// and returns the first failure.
+    async fn upload_pinned(
+        self: &Arc<Self>,
+        target: &Target,
+        session: &Session,
+        in_target: &[PointName],
+        newest: PointId,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let mut result = Ok(());
+        for point in &session.points {
+            let belongs_there = point.is_pinned && point.reason.is_own() && !point.is_damaged;
+            if belongs_there && point.id != newest && !in_target.contains(&name_of(point)) {
+                let uploaded = self.upload(target, session.name.as_str(), point, progress).await;
+                result = result.and(uploaded.map(drop));
             }
         }
+        result
+    }
+
+    /// Deletes old copies. If that fails, the new `copy` still counts, and its record has the
+    /// error.
+    async fn prune_after_copy(
+        self: &Arc<Self>,
+        target: &Target,
+        info: &SessionInfo,
+        copy: OffsiteCopy,
+    ) -> Result<OffsiteCopy, Failure> {
+        let failure = match self.prune(target, info, &copy).await {
+            Ok(pruned) => return Ok(self.with_figures(copy, &pruned)),
+            Err(failure) => failure,
+        };
+        // Earlier formats have no place for that error, so the whole task fails.
+        if !self.router.knows(FormatLevel::V0_28) {
+            let text = format!("{} is copied, but old copies stay: {failure}", copy.point);
+            return Err(Failure { text, ..failure });
+        }
+
+        let session = info.session.name.as_str();
+        tracing::warn!(session, %failure, "cannot delete old copies in a target");
+        let error = Some(failure.at(&self.name(self.core.me)).text);
+        let failed = OffsiteAttempt { error, ..OffsiteAttempt::default() };
+        Ok(OffsiteCopy { failed_prune: Some(failed).into(), ..copy })
     }
 
     /// Repeats the deletion that has failed after the last copy.
@@ -136,6 +174,7 @@ impl Points {
 
     /// The record of a copy after old ones were deleted.
     fn with_figures(&self, copy: OffsiteCopy, pruned: &Pruned) -> OffsiteCopy {
+        // A figure stays 0 until all nodes know the format that has it.
         let count_since =
             |level: FormatLevel, packs: usize| if self.router.knows(level) { packs as u32 } else { 0 };
         let lost_packs = pruned.missing_packs.saturating_sub(pruned.archived_packs);
@@ -149,7 +188,8 @@ impl Points {
         }
     }
 
-    /// The listing decides what is missing, so no index can disagree with the target.
+    /// Uploads the packs of a point that the target lacks, and then its root. The target's listing
+    /// decides what is missing, so no index can disagree with it.
     async fn upload(
         self: &Arc<Self>,
         target: &Target,
@@ -157,27 +197,37 @@ impl Points {
         point: &Point,
         progress: &Progress,
     ) -> Result<Uploaded, Failure> {
-        let (source, there) = (self.source(point).await?, target.packs(session).await?);
+        let source = self.source(point).await?;
+        let listing = target.packs(session).await?;
         let packs = Vec::from_iter(source.root.packs.values().copied());
         let tree_packs = source.root.tree_packs();
-        let is_there = |pack: &PackInfo| {
-            let stored = there.get(&pack.digest).filter(|stored| stored.serves_as(*pack));
-            stored.is_some_and(|stored| stored.has_spare || !tree_packs.contains(pack))
+
+        let is_in_target = |pack: &PackInfo| {
+            let Some(stored) = listing.get(&pack.digest) else { return false };
+            let lacks_spare = tree_packs.contains(pack) && !stored.has_spare;
+            stored.serves_as(*pack) && !lacks_spare
         };
-        let archived_packs =
-            packs.iter().filter_map(|pack| there.get(&pack.digest)).filter(|it| it.is_archived).count();
-        let missing = Vec::from_iter(packs.iter().copied().filter(|pack| !is_there(pack)));
-        progress
-            .begin(format!("uploading {}", point.id), missing.iter().map(|pack| u64::from(pack.bytes)).sum());
+        let missing = Vec::from_iter(packs.iter().copied().filter(|pack| !is_in_target(pack)));
+        let archived_packs = packs
+            .iter()
+            .filter_map(|pack| listing.get(&pack.digest))
+            .filter(|stored| stored.is_archived)
+            .count();
+
+        let missing_bytes = missing.iter().map(|pack| u64::from(pack.bytes)).sum();
+        progress.begin(format!("uploading {}", point.id), missing_bytes);
         let put = |pack: PackInfo| {
             let source = &source;
             async move { put_pack(target, session, source, pack).await.map(|()| progress.add(pack.bytes)) }
         };
         stream::iter(missing).map(put).buffer_unordered(PACKS_AT_ONCE).try_collect::<()>().await?;
+
         target.put_root(session, &name_of(point), source.stored_root.clone(), &packs).await?;
         Ok(Uploaded { source, archived_packs })
     }
 
+    /// Deletes the points that retention does not keep, and the packs that nothing needs any more.
+    /// The point of `copy` and the pinned points stay.
     async fn prune(
         self: &Arc<Self>,
         target: &Target,
@@ -185,24 +235,23 @@ impl Points {
         copy: &OffsiteCopy,
     ) -> Result<Pruned, Failure> {
         // An upload can take hours, in which users pin points and change the retention.
-        let session = self.session(&info.session.name, false).await?.ok_or(SessionError::Unknown)?.session;
-        let mut in_fleet = BTreeSet::new();
-        for point in &session.points {
-            // These only save uploads: a root is never written without its packs.
-            if !point.is_damaged
-                && let Ok(source) = self.source(point).await
-            {
-                in_fleet.extend(source.root.packs.values().map(|pack| pack.digest));
-            }
-        }
+        let session = self.session(&info.session.name).await?.ok_or(SessionError::Unknown)?.session;
+        let in_fleet = self.packs_in_fleet(&session).await;
+
         let newest = &PointName { unix_ms: copy.unix_ms, id: copy.point.to_string() };
-        let pinned =
-            session.points.iter().filter(|point| point.is_pinned).map(name_of).chain([newest.clone()]);
-        let (pinned, policy) = (BTreeSet::from_iter(pinned), session.backup.settings.offsite.as_ref());
-        let retention = policy.map_or(Retention::OF_POINTS, |it| it.retention);
+        let mut pinned =
+            BTreeSet::from_iter(session.points.iter().filter(|point| point.is_pinned).map(name_of));
+        pinned.insert(newest.clone());
+        let policy = session.backup.settings.offsite.as_ref();
+        let retention = policy.map_or(Retention::OF_POINTS, |policy| policy.retention);
+
         let keep = |all: &[PointName], now_ms: u64| {
-            let times = retention.keep_in_target(&Vec::from_iter(all.iter().map(|it| it.unix_ms)), now_ms);
-            all.iter().filter(|it| times.contains(&it.unix_ms) || pinned.contains(it)).cloned().collect()
+            let kept_times =
+                retention.keep_in_target(&Vec::from_iter(all.iter().map(|name| name.unix_ms)), now_ms);
+            all.iter()
+                .filter(|name| kept_times.contains(&name.unix_ms) || pinned.contains(name))
+                .cloned()
+                .collect()
         };
         let packs_of = |stored: &[u8]| {
             let root = self
@@ -213,6 +262,20 @@ impl Points {
         let grace = self.timings.grace * GRACE_PERIODS;
         let plan = Pruning { newest, keep: &keep, in_fleet: &in_fleet, packs_of: &packs_of, grace };
         Ok(target.prune(session.name.as_str(), plan).await?)
+    }
+
+    /// The packs of the session's points in the fleet. Keeping them in a target only saves uploads,
+    /// since a root is never written without its packs. So unreadable points are skipped.
+    async fn packs_in_fleet(self: &Arc<Self>, session: &Session) -> BTreeSet<Digest> {
+        let mut packs = BTreeSet::new();
+        for point in &session.points {
+            if !point.is_damaged
+                && let Ok(source) = self.source(point).await
+            {
+                packs.extend(source.root.packs.values().map(|pack| pack.digest));
+            }
+        }
+        packs
     }
 
     fn open_root(&self, stored: &[u8]) -> Option<Root> {

@@ -1,5 +1,5 @@
-//! Proves that a target alone would bring a session back: it reads the newest snapshot and every pack
-//! of the newest copy, and starts a test from them.
+//! Proves that a target alone would bring a session back: it reads the newest snapshot and every
+//! pack of the newest copy, and starts a test from them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use longshore_offsite::{PointName, Target};
 use longshore_volumes::{PackInfo, PointKeys};
 
 use super::copying::{PACKS_AT_ONCE, put_pack};
+use super::fetching::Download;
 use crate::offsite::{OpenTarget, point_keys, read_control};
 use crate::points::Points;
 use crate::points::calls::Duty;
@@ -21,6 +22,12 @@ use crate::points::payload::Payload;
 use crate::points::progress::Progress;
 
 const POLL: Duration = Duration::from_millis(500);
+
+/// A pack that is missing or damaged in a target.
+struct BadPack {
+    pack: PackInfo,
+    why: String,
+}
 
 /// A new name for the session in which a point of this one is tested.
 pub(crate) fn test_session(of: &SessionId) -> SessionId {
@@ -32,16 +39,19 @@ pub(crate) fn test_session(of: &SessionId) -> SessionId {
 
 /// Reads all of the newest snapshot. A rebuild has only the keys that are in it.
 async fn keys_in_snapshot(target: &Target, open: &OpenTarget) -> Result<Vec<PointKeys>, Failure> {
-    let newest = target.snapshots().await?.into_iter().rfind(|it| it.writer.0 == open.record.writer);
+    let newest =
+        target.snapshots().await?.into_iter().rfind(|snapshot| snapshot.writer.0 == open.record.writer);
     let newest = newest.ok_or_else(|| Failure::lasting("the target has no snapshot of the fleet"))?;
     let mut parts = target.snapshot(&newest);
     let state = read_control(&mut parts, &open.key).await;
     let state = state.map_err(|error| Failure::lasting(format!("the newest snapshot: {error}")))?;
+    // The rest is read only to prove that it can be.
     while parts.try_next().await?.is_some() {}
     Ok(point_keys(&state))
 }
 
 impl Points {
+    /// Downloads the session's newest copy as a rebuild would, and starts a test from it.
     pub(super) async fn drill(
         self: &Arc<Self>,
         open: &OpenTarget,
@@ -52,30 +62,22 @@ impl Points {
         let target = &open.target.clone().with_deleted();
         let copy = session.backup.copy_in(&open.name, open.record.writer);
         let copy = copy.ok_or_else(|| Failure::lasting("the target has no copy yet"))?;
+
         progress.begin("reading the newest snapshot", 0);
         let keys = keys_in_snapshot(target, open).await?;
         let name = PointName { unix_ms: copy.unix_ms, id: copy.point.to_string() };
-        let download = &self.begin_download(target, session.name.as_str(), &name, &keys, progress).await?;
-        let get = |pack: PackInfo| async move {
-            let bytes = match download.source.pack(pack).await {
-                Err(error) if !error.may_pass => return Ok(Some((pack, error.text))),
-                bytes => bytes?,
+        let download = self.begin_download(target, session.name.as_str(), &name, &keys, progress).await?;
+
+        let bad_packs = self.download_every_pack(&download, progress).await?;
+        if let Some(first) = bad_packs.first() {
+            let outcome = match self.mend(open, session, bad_packs.iter().map(|bad| bad.pack).collect()).await
+            {
+                Ok(()) => "it is uploaded again".to_owned(),
+                Err(failure) => format!("it cannot be replaced: {failure}"),
             };
-            if !self.has_intact(pack).await? {
-                self.store_imported(pack, bytes).await?;
-            }
-            progress.add(pack.bytes);
-            Ok::<_, Failure>(None)
-        };
-        let packs = download.source.packs();
-        let bad: Vec<_> = stream::iter(packs).map(get).buffer_unordered(PACKS_AT_ONCE).try_collect().await?;
-        let bad = Vec::from_iter(bad.into_iter().flatten());
-        if let Some((_, why)) = bad.first() {
-            let mended = self.mend(open, session, bad.iter().map(|(pack, _)| *pack).collect()).await;
-            let outcome = mended
-                .map_or_else(|it| format!("it cannot be replaced: {it}"), |()| "it is uploaded again".into());
-            return Err(Failure::lasting(format!("{why}; {outcome}")));
+            return Err(Failure::lasting(format!("{}; {outcome}", first.why)));
         }
+
         let root = &download.source.root;
         let point = &download.imported.point;
         let node = self.host_for_a_drill(root, point).await?;
@@ -89,7 +91,33 @@ impl Points {
         self.note_inconclusive(session, inconclusive).await
     }
 
-    /// Later points share a pack, and a listing does not show its damage.
+    /// Also downloads the packs that this node has, since the target's are to be proved. Returns
+    /// those that the target does not have intact.
+    async fn download_every_pack(
+        &self,
+        download: &Download,
+        progress: &Progress,
+    ) -> Result<Vec<BadPack>, Failure> {
+        let get = |pack: PackInfo| async move {
+            let bytes = match download.source.pack(pack).await {
+                Err(error) if !error.may_pass => return Ok(Some(BadPack { pack, why: error.text })),
+                bytes => bytes?,
+            };
+            if !self.has_intact(pack).await? {
+                self.store_imported(pack, bytes).await?;
+            }
+            progress.add(pack.bytes);
+            Ok::<_, Failure>(None)
+        };
+
+        let packs = download.source.packs();
+        let results: Vec<_> =
+            stream::iter(packs).map(get).buffer_unordered(PACKS_AT_ONCE).try_collect().await?;
+        Ok(results.into_iter().flatten().collect())
+    }
+
+    /// Uploads bad packs again from the fleet. No later copy would: it shares these packs, and the
+    /// target's listing does not show their damage.
     async fn mend(
         self: &Arc<Self>,
         open: &OpenTarget,
@@ -97,15 +125,16 @@ impl Points {
         packs: Vec<PackInfo>,
     ) -> Result<(), Failure> {
         let newest = session.points.iter().rfind(|point| !point.reason.is_import());
-        let source =
-            self.source(newest.ok_or_else(|| Failure::lasting("the fleet has no recovery point"))?).await?;
+        let newest = newest.ok_or_else(|| Failure::lasting("the fleet has no recovery point"))?;
+        let source = self.source(newest).await?;
         for pack in packs {
             put_pack(&open.target, session.name.as_str(), &source, pack).await?;
         }
         Ok(())
     }
 
-    /// Returns why the test is inconclusive, if it is.
+    /// Starts an isolated copy of a point on `node`, in a session of its own, and waits for the end
+    /// of that job. Returns why the test is inconclusive, if it is.
     async fn test(
         self: &Arc<Self>,
         of: &SessionId,
@@ -115,20 +144,20 @@ impl Points {
     ) -> Result<Option<String>, Failure> {
         progress.begin("starting an isolated copy", 0);
         let name = test_session(of);
-        let (source, is_bounded) = (Some(point.clone()), false.into());
         let request = JobRequest {
             task: Task::Test,
-            source,
+            source: Some(point.clone()),
             target: Some(node),
-            is_bounded,
+            is_bounded: false.into(),
             may_retarget: false,
             checked: None,
         };
         self.change(&name, SessionChange::Begin(Box::new(request))).await?;
         self.remind(node, &name, Duty::Job);
+
         loop {
             Runtime::sleep(POLL).await;
-            let Ok(info) = self.session(&name, false).await else { continue };
+            let Ok(info) = self.session(&name).await else { continue };
             let mut session = info.ok_or(SessionError::Unknown)?.session;
             let Some(ended) = session.ended.pop() else { continue };
             return match ended.error {

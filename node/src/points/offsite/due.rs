@@ -1,4 +1,5 @@
-//! On the leader of a group: decides which copies and drills are due, and which points a target needs.
+//! On the leader of a group: decides which copies and drills are due, and which points a target
+//! needs.
 
 use std::sync::Arc;
 
@@ -18,14 +19,17 @@ const RETRY_MS: u64 = 30_000;
 /// An image that is not stored by then is not going to be.
 const COMPLETE_WITHIN_MS: u64 = 600_000;
 
-/// The point that belongs into the target, unless it is from before the session had one.
+/// The newest point that belongs into the target. A point from before the session had a target
+/// lacks its images, and does not count.
 pub(super) fn to_copy(session: &Session) -> Option<&Point> {
-    let is_fit = |point: &&Point| *point.has_images || !point.reason.has_data();
-    session.points.iter().rev().filter(|it| !it.reason.is_import() && !it.is_damaged).find(is_fit)
+    session.points.iter().rev().find(|point| {
+        let is_usable = !point.reason.is_import() && !point.is_damaged;
+        is_usable && (*point.has_images || !point.reason.has_data())
+    })
 }
 
 fn has_no_data(project: &Project, runs: &[&Kept]) -> bool {
-    let uses_no_volume = project.services.iter().all(|it| it.container.named_volumes().is_empty());
+    let uses_no_volume = project.services.iter().all(|service| service.container.named_volumes().is_empty());
     runs.is_empty() && uses_no_volume && !project.services.is_empty()
 }
 
@@ -37,7 +41,17 @@ impl Points {
     }
 
     pub(crate) fn has_target_only_as_a_project(&self, session: &Session) -> bool {
-        self.target_of(session, true).is_some() && self.target_of(session, false).is_none()
+        self.has_target_as_a_project(session) && !self.has_target_of_its_own(session)
+    }
+
+    /// Whether a session has a target, provided that it is a project's.
+    fn has_target_as_a_project(&self, session: &Session) -> bool {
+        self.target_of(session, true).is_some()
+    }
+
+    /// Whether a session has a target even if it is not a project's.
+    pub(in crate::points) fn has_target_of_its_own(&self, session: &Session) -> bool {
+        self.target_of(session, false).is_some()
     }
 
     /// The target of a session, with its name. Without a schedule, only a project has the default.
@@ -47,43 +61,64 @@ impl Points {
         is_project: bool,
     ) -> Option<(String, TargetRecord)> {
         let named = session.backup.settings.offsite.as_ref()?.target.as_deref();
-        let is_meant =
+        let wants_target =
             is_project || session.policy.is_some() || named.is_some() || session.backup.copy.is_some();
+        if !wants_target {
+            return None;
+        }
+
         self.core.group.with_state(|state| {
-            let (name, record) =
-                state.targets.get(named).filter(|_| is_meant && !state.targets.holds(&session.name))?;
-            (!is_rehearsal(record)).then(|| (name.clone(), record.clone()))
+            let (name, record) = state.targets.get(named)?;
+            // Nothing is copied while a rebuild holds the project back, or in a rehearsal of one.
+            if state.targets.holds(&session.name) || is_rehearsal(record) {
+                return None;
+            }
+            Some((name.clone(), record.clone()))
         })
     }
 
-    /// Assigns the session's next chore, or reminds its node. `is_away`: a node is silent.
-    pub(in crate::points) fn tend_chores(
+    /// Assigns the session's next off-site task to a holder: a copy, a drill or a deletion. While
+    /// one is assigned, it reminds that holder, or withdraws the task if the holder `is_away`.
+    pub(in crate::points) fn tend_offsite_tasks(
         self: &Arc<Self>,
-        (session, is_project): (&Session, bool),
+        session: &Session,
+        is_project: bool,
         is_away: impl Fn(NodeId) -> bool,
         now: LogTime,
     ) -> Option<SessionChange> {
-        let (backup, target) = (&session.backup, self.target_of(session, is_project));
-        let former = backup.task.as_ref().map(|chore| chore.id);
-        if let Some(chore) = &backup.task {
-            if target.is_none() || is_away(chore.node) {
-                return Some(SessionChange::Backup(BackupChange::Assign { former, new: None }));
+        let backup = &session.backup;
+        let target = self.target_of(session, is_project);
+        if let Some(task) = &backup.task {
+            if target.is_none() || is_away(task.node) {
+                return Some(SessionChange::Backup(BackupChange::Assign {
+                    former: Some(task.id),
+                    new: None,
+                }));
             }
-            self.remind(chore.node, &session.name, Duty::Chore);
+            self.remind(task.node, &session.name, Duty::Chore);
             return None;
         }
-        if backup.copy.as_ref().is_some_and(|copy| !copy.has_data) && session.last_deploy().is_none() {
+
+        // The point of a deploy goes once the project has data, or is removed.
+        let is_copy_of_a_deploy = backup.copy.as_ref().is_some_and(|copy| !copy.has_data);
+        if is_copy_of_a_deploy && session.last_deploy().is_none() {
             return Some(SessionChange::Backup(BackupChange::ForgetCopy));
         }
-        let ((name, record), newest) = (target?, to_copy(session));
+
         // No rebuild could open a point whose key is in no snapshot.
+        let (name, record) = target?;
         let keys = self.core.group.with_state(|state| state.data_keys().count() as u32);
-        record.snapshot.filter(|snapshot| snapshot.keys >= keys)?;
+        let has_all_keys = record.snapshot.is_some_and(|snapshot| snapshot.keys >= keys);
+        if !has_all_keys {
+            return None;
+        }
+
+        let newest = to_copy(session)?;
         let copy = backup.copy_in(&name, record.writer);
         let kind =
-            backup.due(copy, newest, now).or_else(|| self.overdue_copy(session, copy?, newest?, now))?;
-        let node = newest?.complete().find(|node| self.responds(*node))?;
-        Some(SessionChange::Backup(BackupChange::Assign { former, new: Some((node, kind)) }))
+            backup.due(copy, Some(newest), now).or_else(|| self.overdue_copy(session, copy?, newest, now))?;
+        let holder = newest.complete().find(|node| self.responds(*node))?;
+        Some(SessionChange::Backup(BackupChange::Assign { former: None, new: Some((holder, kind)) }))
     }
 
     /// The copy of a new point that has become due while log time stood still.
@@ -101,40 +136,63 @@ impl Points {
         (newest.id != copy.point && since_ms >= every_ms).then_some(OffsiteTaskKind::Copy(newest.id))
     }
 
-    /// The point of a project without data that is due, or the removal of one that has no use.
+    /// A project without data gets a point after each deploy, so that a rebuild can bring it back.
+    /// This begins such a point when it is due, or removes it when it has no use any more.
     pub(in crate::points) fn tend_deploys(
         &self,
         session: &Session,
-        (project, runs): (Option<&Project>, &[&Kept]),
+        project: Option<&Project>,
+        runs: &[&Kept],
         now: LogTime,
     ) -> Option<SessionChange> {
-        // The scheduled points of its cache have all that one of a deploy has.
-        let project = project.filter(|it| !it.has_cache() || session.policy.is_none());
-        let project = project.filter(|it| has_no_data(it, runs) && self.target_of(session, true).is_some());
-        let last = session.last_deploy();
-        let is_held = self.core.group.with_state(|state| state.targets.holds(&session.name));
-        let Some(project) = project else {
-            let points = vec![last.filter(|it| !it.is_pinned && !is_held && session.job.is_none())?.id];
-            return Some(SessionChange::Points { points, change: PointChange::Remove });
+        let needs_such_points = |project: &&Project| {
+            // The scheduled points of its cache have all that the point of a deploy has.
+            let has_scheduled_points = project.has_cache() && session.policy.is_some();
+            !has_scheduled_points && has_no_data(project, runs) && self.has_target_as_a_project(session)
         };
+        match project.filter(needs_such_points) {
+            Some(project) => self.begin_deploy_point(session, project, now),
+            None => self.remove_deploy_point(session),
+        }
+    }
+
+    fn remove_deploy_point(&self, session: &Session) -> Option<SessionChange> {
+        let point = session.last_deploy()?;
+        let awaits_rebuild = self.core.group.with_state(|state| state.targets.holds(&session.name));
+        if point.is_pinned || awaits_rebuild || session.job.is_some() {
+            return None;
+        }
+        Some(SessionChange::Points { points: vec![point.id], change: PointChange::Remove })
+    }
+
+    fn begin_deploy_point(
+        &self,
+        session: &Session,
+        project: &Project,
+        now: LogTime,
+    ) -> Option<SessionChange> {
         let reason = PointReason::Deploy(project.revision);
+        // The fleet may have stored an image only after the point was taken.
         let may_improve = |point: &Point| {
-            !*point.has_images
-                && point.taken.0 < project.changed.0 + COMPLETE_WITHIN_MS
-                && now.0 >= point.taken.0 + RETRY_MS
+            let was_early = point.taken.0 < project.changed.0 + COMPLETE_WITHIN_MS;
+            !*point.has_images && was_early && now.0 >= point.taken.0 + RETRY_MS
         };
-        let is_due = last.is_none_or(|point| point.reason != reason || may_improve(point));
-        let rests = session
+        let is_due = session.last_deploy().is_none_or(|point| point.reason != reason || may_improve(point));
+        let has_just_failed = session
             .last_attempt
             .as_ref()
-            .is_some_and(|it| it.error.is_some() && now.0 < it.began.0 + RETRY_MS);
+            .is_some_and(|last| last.error.is_some() && now.0 < last.began.0 + RETRY_MS);
         let is_settled =
             !project.phase.is_rolling() && project.phase != Phase::Removed && session.job.is_none();
-        let target = project.home.filter(|home| is_due && !rests && is_settled && self.responds(*home))?;
+
+        let home = project.home?;
+        if !is_due || has_just_failed || !is_settled || !self.responds(home) {
+            return None;
+        }
         Some(SessionChange::Begin(Box::new(JobRequest {
             task: Task::Point { reason, label: None, consistency: Consistency::Pause },
             source: None,
-            target: Some(target),
+            target: Some(home),
             is_bounded: false.into(),
             may_retarget: false,
             checked: None,

@@ -1,16 +1,14 @@
 //! Downloads a point from a target to this node.
 
-use std::sync::Arc;
-
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_model::sessions::*;
-use longshore_offsite::{PointName, Target};
+use longshore_offsite::{PointName, Target, TargetError};
 use longshore_volumes::{Pack, PackInfo, PointKeys};
 
 use super::copying::PACKS_AT_ONCE;
 use crate::offsite::point_keys;
 use crate::points::Points;
-use crate::points::failure::{Failure, blocking};
+use crate::points::failure::Failure;
 use crate::points::progress::Progress;
 use crate::points::runner::Attempt;
 use crate::points::stored::TargetSource;
@@ -23,7 +21,8 @@ pub(super) struct Download {
 }
 
 impl Points {
-    /// Stores the root on this node, which keeps the point's packs for as long as the result exists.
+    /// Stores the root on this node, which keeps the point's packs for as long as the result
+    /// exists.
     pub(super) async fn begin_download(
         &self,
         target: &Target,
@@ -45,36 +44,34 @@ impl Points {
         progress.begin(format!("downloading {id}"), imported.point.new_bytes);
         Ok(Download { source, imported })
     }
+}
 
-    pub(super) async fn has_intact(&self, pack: PackInfo) -> Result<bool, Failure> {
-        let store = Arc::clone(&self.store);
-        blocking(move || Ok::<_, Failure>(store.check(pack))).await
+/// If a pack is lost for good, the failure says how to get the other files of the point.
+fn failed_download(point: &str, error: TargetError) -> Failure {
+    if error.may_pass {
+        return error.into();
     }
+    let advice = "`point export --tar` with the target's URL and key saves the intact files";
+    Failure::lasting(format!("{point} lacks a pack: {error}; {advice}"))
 }
 
 impl Attempt {
-    /// A later attempt goes on with the packs that this one has stored.
+    /// Downloads a point from a target, and gives it to holders. A later attempt goes on with the
+    /// packs that this one has stored.
     pub(in crate::points) async fn fetch(&self, wanted: &FetchedPoint) -> Result<Report, Failure> {
-        let (points, progress) = (&self.points, &self.progress);
-        points.core.group.read_barrier().await.map_err(Failure::passing)?;
+        let Self { points, progress, .. } = self;
+        // This node may not know the target yet.
+        points.core.group.read_barrier().await.map_err(Failure::transient)?;
         let target = points.offsite.open(Some(&wanted.target))?.target.with_deleted();
         let session = self.info.session.name.as_str();
         let name = PointName { unix_ms: wanted.unix_ms, id: wanted.id.clone() };
         let keys = points.core.group.with_state(point_keys);
         let download = &points.begin_download(&target, session, &name, &keys, progress).await?;
+
         let get = |pack: PackInfo| async move {
             if !points.has_intact(pack).await? {
-                let bytes = match download.source.pack(pack).await {
-                    Err(error) if !error.may_pass => {
-                        let advice =
-                            "`point export --tar` with the target's URL and key saves the intact files";
-                        return Err(Failure::lasting(format!(
-                            "{} lacks a pack: {error}; {advice}",
-                            wanted.id
-                        )));
-                    }
-                    bytes => bytes?,
-                };
+                let bytes =
+                    download.source.pack(pack).await.map_err(|error| failed_download(&wanted.id, error))?;
                 points.store_imported(pack, bytes).await?;
             }
             progress.add(pack.bytes);

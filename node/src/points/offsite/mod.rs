@@ -1,8 +1,10 @@
-//! What holders do with a session's target, under a claim in its record.
+//! Off-site tasks: what holders do with a session's target, a bucket or folder outside the fleet.
+//!
+//! The group's leader assigns one task at a time in the session's record.
 //!
 //! | Module | Runs on | Job |
 //! |---|---|---|
-//! | [`due`] | the leader of a group | assigns chores, and begins the points that a target needs |
+//! | [`due`] | the leader of a group | assigns tasks, and begins the points that a target needs |
 //! | [`copying`] | a holder | uploads a point, and deletes old ones |
 //! | [`drill`] | a holder | proves that the newest copy can be restored |
 //! | [`fetching`] | any node | downloads a point |
@@ -31,7 +33,7 @@ use super::Points;
 use super::failure::Failure;
 use super::progress::Progress;
 
-/// The reply tells whether another node has the chore by now.
+/// How often a task reports its progress. The reply tells whether another node has the task by now.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 impl From<TargetError> for Failure {
@@ -41,16 +43,20 @@ impl From<TargetError> for Failure {
 }
 
 impl Points {
-    pub(super) async fn do_chore(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
-        let Some(info) = self.session(name, false).await? else { return Ok(()) };
-        let (backup, progress) = (&info.session.backup, Progress::new());
-        let own = backup.task.as_ref().filter(|chore| chore.node == self.core.me);
-        let Some((chore, policy)) = own.zip(backup.settings.offsite.as_ref()) else { return Ok(()) };
+    /// Does the session's off-site task if it is assigned to this node, and records the outcome.
+    pub(super) async fn do_offsite_task(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
+        let Some(info) = self.session(name).await? else { return Ok(()) };
+        let backup = &info.session.backup;
+        let progress = Progress::new();
+        let Some(task) = backup.task.as_ref().filter(|task| task.node == self.core.me) else { return Ok(()) };
+        let Some(policy) = &backup.settings.offsite else { return Ok(()) };
+
         let work = async {
-            let _turn = self.chores.acquire().await;
-            self.core.group.read_barrier().await.map_err(Failure::passing)?;
+            let _slot = self.offsite_slots.acquire().await;
+            // The target, or its credentials, may have changed.
+            self.core.group.read_barrier().await.map_err(Failure::transient)?;
             let open = self.offsite.open(policy.target.as_deref())?;
-            match chore.kind {
+            match task.kind {
                 OffsiteTaskKind::Copy(id) => {
                     Box::pin(self.copy_out(&open, &info, id, &progress)).await.map(Some)
                 }
@@ -58,26 +64,29 @@ impl Points {
                 OffsiteTaskKind::Prune => Box::pin(self.prune_again(&open, &info, &progress)).await.map(Some),
             }
         };
-        let until_outdated = async {
-            loop {
-                Runtime::sleep(REPORT_INTERVAL).await;
-                let change = BackupChange::Progress { task: chore.id, progress: progress.report() };
-                if let Ok(Err(_)) = self.router.change_session(name, SessionChange::Backup(change)).await {
-                    return;
-                }
-            }
-        };
-        let outcome: Result<_, Failure> = tokio::select! {
+        let outcome: Result<Option<OffsiteCopy>, Failure> = tokio::select! {
             biased;
             outcome = work => outcome,
-            () = until_outdated => return Ok(()),
+            () = self.report_until_withdrawn(name, task.id, &progress) => return Ok(()),
         };
+
         let outcome = outcome.map_err(|failure| {
-            tracing::warn!(session = %name, chore = ?chore.kind, %failure, "cannot use the target of a session");
+            tracing::warn!(session = %name, chore = ?task.kind, %failure, "cannot use the target of a session");
             failure.at(&self.name(self.core.me)).text
         });
-        self.change(name, SessionChange::Backup(BackupChange::End { task: chore.id, outcome }))
-            .await
-            .map(drop)
+        let end = BackupChange::End { task: task.id, outcome };
+        self.change(name, SessionChange::Backup(end)).await.map(drop)
+    }
+
+    /// Reports the progress of a task until the log refuses that, because the task is no longer
+    /// this node's.
+    async fn report_until_withdrawn(&self, name: &SessionId, task: JobId, progress: &Progress) {
+        loop {
+            Runtime::sleep(REPORT_INTERVAL).await;
+            let change = BackupChange::Progress { task, progress: progress.report() };
+            if let Ok(Err(_)) = self.router.change_session(name, SessionChange::Backup(change)).await {
+                return;
+            }
+        }
     }
 }

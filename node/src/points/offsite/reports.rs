@@ -35,6 +35,62 @@ fn error_of(attempt: &Option<OffsiteAttempt>) -> Option<String> {
     attempt.as_ref()?.error.clone()
 }
 
+/// Whether something that should happen `every_ms` has not happened for far too long.
+fn is_late(since: LogTime, every_ms: u64, now: LogTime) -> bool {
+    now.0.saturating_sub(since.0) > every_ms.saturating_mul(2).saturating_add(LATE_AFTER_MS)
+}
+
+/// Whether a point has waited for its copy, and no attempt has begun for far too long.
+fn is_copy_late(session: &Session, every_ms: u64, now: LogTime) -> bool {
+    let backup = &session.backup;
+    let copied = backup.copy.as_ref().map_or(LogTime(0), |copy| copy.taken);
+    let has_waiting_point =
+        session.own_points().any(|point| point.taken > copied && now.0 > point.taken.0 + BEGINS_WITHIN_MS);
+    let is_on_its_way = backup.task.as_ref().is_some_and(|task| !is_late(task.began, every_ms, now));
+    let is_attempt_late = backup.last_copy.as_ref().is_some_and(|last| is_late(last.began, every_ms, now));
+    has_waiting_point && !is_on_its_way && is_attempt_late
+}
+
+/// A gap that makes `status` fail.
+fn failure_gap(session: &Session, what: &str, hint: String) -> Gap {
+    let name = &session.name;
+    Gap { session: name.to_string(), what: format!("{name}: {what}"), hint, is_failure: true }
+}
+
+/// The age of the session's copy, as a clause.
+fn freshness(view: &OffsiteView) -> String {
+    let target = &view.target;
+    match view.age_ms {
+        Some(age_ms) => format!("its copy in {target} is {} old", in_words(age_ms)),
+        None => format!("{target} has no copy"),
+    }
+}
+
+/// The session's drill has failed, or is overdue.
+fn drill_gap(session: &Session, view: &OffsiteView, now: LogTime) -> Option<Gap> {
+    let hint = format!("longshore target drill {}", session.name);
+    if let Some(why) = &view.drill_error {
+        return Some(failure_gap(session, &format!("its drill has failed: {why}"), hint));
+    }
+
+    let last = session.backup.last_drill.as_ref()?;
+    let has_copy = view.point.is_some();
+    let is_overdue = has_copy && is_late(last.began, view.drill_ms?, now);
+    is_overdue.then(|| failure_gap(session, "its drill is overdue", hint))
+}
+
+/// What is wrong with the copies that the target has.
+fn stored_copies_gap(session: &Session, view: &OffsiteView) -> Option<Gap> {
+    // The view has no point if the recorded copy is in another target.
+    view.point.as_ref()?;
+    let copy = session.backup.copy.as_ref()?;
+    if let Some(why) = error_of(&copy.failed_prune) {
+        let what = format!("{}, but old copies cannot be deleted: {why}", freshness(view));
+        return Some(failure_gap(session, &what, format!("longshore target copy {}", session.name)));
+    }
+    incomplete_copy_gap(session, copy).or_else(|| damaged_copies_gap(session, copy))
+}
+
 /// A point lacks what the fleet did not have at its time, such as an image that was stored later.
 /// So the remedy is a new point, and then its copy.
 fn way_to_a_whole_copy(session: &Session) -> String {
@@ -87,138 +143,128 @@ impl Points {
         is_project: bool,
         now: LogTime,
     ) -> Option<OffsiteView> {
-        let (backup, (target, record)) = (&session.backup, self.target_of(session, is_project)?);
-        let (policy, copy) = (backup.settings.offsite.as_ref()?, backup.copy_in(&target, record.writer));
-        let work = |OffsiteTask { node, progress, .. }: &OffsiteTask| OffsiteWork {
-            node: self.name(*node),
-            doing: progress.doing.clone(),
-            done_bytes: progress.done_bytes,
-            total_bytes: progress.total_bytes,
-            bytes_per_s: progress.bytes_per_s,
-        };
+        let backup = &session.backup;
+        let (target, record) = self.target_of(session, is_project)?;
+        let policy = backup.settings.offsite.as_ref()?;
+        let copy = backup.copy_in(&target, record.writer);
+        let work = backup.task.as_ref().map(|task| OffsiteWork {
+            node: self.name(task.node),
+            doing: task.progress.doing.clone(),
+            done_bytes: task.progress.done_bytes,
+            total_bytes: task.progress.total_bytes,
+            bytes_per_s: task.progress.bytes_per_s,
+        });
         Some(OffsiteView {
             session: session.name.to_string(),
             every_ms: policy.every_ms,
             retention: Self::retention_view(policy.retention),
-            point: copy.map(|it| it.point.to_string()),
-            age_ms: copy.map(|it| self.age_ms(session, it.taken, it.unix_ms, now)),
-            points: copy.map_or(0, |it| it.points),
-            bytes: copy.map_or(0, |it| it.bytes),
-            lacks: copy.and_then(|it| it.lacks.clone()),
+            point: copy.map(|copy| copy.point.to_string()),
+            age_ms: copy.map(|copy| self.age_ms(session, copy.taken, copy.unix_ms, now)),
+            points: copy.map_or(0, |copy| copy.points),
+            bytes: copy.map_or(0, |copy| copy.bytes),
+            lacks: copy.and_then(|copy| copy.lacks.clone()),
             drill_ms: backup.settings.drill_ms,
             proved_ago_ms: copy.and(backup.proved_ms).map(|ms| Runtime::unix_time_ms().saturating_sub(ms)),
             error: error_of(&backup.last_copy),
             drill_error: error_of(&backup.last_drill),
             copy_due: backup.last_copy.is_none() || backup.is_hastened(false),
             drill_due: backup.last_drill.is_none() || backup.is_hastened(true),
-            work: backup.task.as_ref().map(work),
+            work,
             target,
         })
     }
 
-    /// A copy or a drill that has failed, or is late.
+    /// The most urgent gap of a session's copies: a copy or a drill has failed, or is late.
     pub(crate) fn offsite_gap(&self, session: &Session, is_project: bool, now: LogTime) -> Option<Gap> {
-        let (name, backup) = (&session.name, &session.backup);
-        let gap = |what: String, hint: String| {
-            Some(Gap { session: name.to_string(), what: format!("{name}: {what}"), hint, is_failure: true })
-        };
+        let name = &session.name;
         let Some(view) = self.offsite_view(session, is_project, now) else {
-            let named = backup.settings.offsite.as_ref()?.target.as_ref()?;
-            let exists = self.core.group.with_state(|state| state.targets.all.contains_key(named));
-            let hint = format!("longshore project set {name} --offsite default");
-            return gap(format!("its target {named} was removed"), hint).filter(|_| !exists);
+            return self.removed_target_gap(session);
         };
-        let (target, copy) = (&view.target, format!("longshore target copy {name}"));
-        let state = view.age_ms.map_or(format!("{target} has no copy"), |ms| {
-            format!("its copy in {target} is {} old", in_words(ms))
-        });
-        let since =
-            |attempt: &Option<OffsiteAttempt>| attempt.as_ref().map(|it| now.0.saturating_sub(it.began.0));
-        let is_late = |age_ms: Option<u64>, every_ms: u64| {
-            age_ms.is_some_and(|ms| ms > every_ms.saturating_mul(2).saturating_add(LATE_AFTER_MS))
+        // A session without a home has no volumes, so its points are those of deploys.
+        let deploy_point_error = match &session.last_attempt {
+            Some(attempt) if session.home.is_none() => attempt.error.as_ref(),
+            _ => None,
         };
-        let copied = backup.copy.as_ref().map_or(LogTime(0), |copy| copy.taken);
-        let has_waited = |point: &Point| point.taken > copied && now.0 > point.taken.0 + BEGINS_WITHIN_MS;
-        let is_on_its_way =
-            |chore: &OffsiteTask| !is_late(Some(now.0.saturating_sub(chore.began.0)), view.every_ms);
-        let is_behind =
-            session.own_points().any(has_waited) && !backup.task.as_ref().is_some_and(is_on_its_way);
-        let failed_point =
-            session.last_attempt.as_ref().and_then(|it| it.error.as_ref()).filter(|_| session.home.is_none());
-        let stored = backup.copy.as_ref().filter(|_| view.point.is_some());
-        match (&view.error, &view.drill_error, failed_point) {
-            // Nothing is left to copy, or to compare a drill with.
-            (.., None) if to_copy(session).is_none() => None,
-            (Some(why), ..) => gap(format!("{state}: {why}"), copy),
-            (.., Some(why)) => gap(
-                format!("{state}, and its last deploy has no recovery point: {why}"),
-                format!("longshore project inspect {name}"),
-            ),
-            _ if is_behind && is_late(since(&backup.last_copy), view.every_ms) => gap(
-                format!("{state} (policy: {})", in_words(view.every_ms)),
-                "longshore target ls".to_owned(),
-            ),
-            (_, Some(why), _) => {
-                gap(format!("its drill has failed: {why}"), format!("longshore target drill {name}"))
-            }
-            _ if view
-                .drill_ms
-                .is_some_and(|every| view.point.is_some() && is_late(since(&backup.last_drill), every)) =>
-            {
-                gap("its drill is overdue".to_owned(), format!("longshore target drill {name}"))
-            }
-            _ => {
-                let stored = stored?;
-                if let Some(why) = error_of(&stored.failed_prune) {
-                    return gap(format!("{state}, but old copies cannot be deleted: {why}"), copy);
-                }
-                incomplete_copy_gap(session, stored).or_else(|| damaged_copies_gap(session, stored))
-            }
+        // Nothing is left to copy, or to compare a drill with.
+        if deploy_point_error.is_none() && to_copy(session).is_none() {
+            return None;
         }
+
+        let freshness = freshness(&view);
+        if let Some(why) = &view.error {
+            let what = format!("{freshness}: {why}");
+            return Some(failure_gap(session, &what, format!("longshore target copy {name}")));
+        }
+        if let Some(why) = deploy_point_error {
+            let what = format!("{freshness}, and its last deploy has no recovery point: {why}");
+            return Some(failure_gap(session, &what, format!("longshore project inspect {name}")));
+        }
+        if is_copy_late(session, view.every_ms, now) {
+            let what = format!("{freshness} (policy: {})", in_words(view.every_ms));
+            return Some(failure_gap(session, &what, "longshore target ls".to_owned()));
+        }
+        drill_gap(session, &view, now).or_else(|| stored_copies_gap(session, &view))
     }
 
-    /// The targets that have refused the fleet's last snapshot, and a rebuild that holds the projects.
+    /// The session names a target that the fleet no longer has.
+    fn removed_target_gap(&self, session: &Session) -> Option<Gap> {
+        let named = session.backup.settings.offsite.as_ref()?.target.as_ref()?;
+        if self.core.group.with_state(|state| state.targets.all.contains_key(named)) {
+            return None;
+        }
+        let hint = format!("longshore project set {} --offsite default", session.name);
+        Some(failure_gap(session, &format!("its target {named} was removed"), hint))
+    }
+
+    /// The gaps of the fleet as a whole: failed snapshots, an unfinished rebuild, and a rehearsal.
     pub(in crate::points) fn snapshot_gaps(&self) -> Vec<Gap> {
+        let failure =
+            |what: String, hint: String| Gap { session: String::new(), what, hint, is_failure: true };
+        let list_targets = || "longshore target ls".to_owned();
         self.core.group.with_state(|state| {
-            let failed =
-                state.targets.all.iter().filter_map(|(name, record)| Some((name, record.error.as_ref()?)));
-            let gap = |(name, why): (&String, &String)| Gap {
-                session: String::new(),
-                what: format!("the fleet's snapshots in {name} have a problem: {why}"),
-                hint: "longshore target ls".to_owned(),
-                is_failure: true,
-            };
-            let rebuilt_from = state.targets.rebuild.iter().filter(|it| it.holds);
-            let unfinished = rebuilt_from.filter_map(|it| state.targets.all.get(&it.target)).map(|it| Gap {
-                session: String::new(),
-                what: "all projects wait until the rebuild is finished".to_owned(),
-                hint: rebuild_command(it),
-                is_failure: true,
-            });
-            let rehearsed =
-                state.targets.all.iter().filter(|(_, record)| is_rehearsal(record)).map(|(name, _)| Gap {
-                    session: String::new(),
-                    what: format!("this fleet is a rehearsal, and copies nothing to {name}"),
-                    hint: "longshore target ls".to_owned(),
-                    is_failure: false,
-                });
-            failed.map(gap).chain(unfinished).chain(rehearsed).collect()
+            let targets = &state.targets;
+            let mut gaps = Vec::new();
+            for (name, record) in &targets.all {
+                if let Some(why) = &record.error {
+                    let what = format!("the fleet's snapshots in {name} have a problem: {why}");
+                    gaps.push(failure(what, list_targets()));
+                }
+            }
+
+            if let Some(rebuild) = targets.rebuild.as_ref()
+                && rebuild.holds
+                && let Some(record) = targets.all.get(&rebuild.target)
+            {
+                let what = "all projects wait until the rebuild is finished".to_owned();
+                gaps.push(failure(what, rebuild_command(record)));
+            }
+
+            for (name, _) in targets.all.iter().filter(|(_, record)| is_rehearsal(record)) {
+                let what = format!("this fleet is a rehearsal, and copies nothing to {name}");
+                gaps.push(Gap { session: String::new(), what, hint: list_targets(), is_failure: false });
+            }
+            gaps
         })
     }
 
-    /// According to this node's replicas of these groups. Without a target, only data counts.
+    /// The sessions that should have a copy outside the fleet, according to this node's replicas of
+    /// `groups`. A project without data counts only if the fleet has a target.
     pub(in crate::points) fn copies_of(&self, groups: &[GroupId]) -> Vec<CopyFact> {
-        let (has_target, mut facts) =
-            (self.core.group.with_state(|state| !state.targets.all.is_empty()), Vec::new());
+        let has_target = self.core.group.with_state(|state| !state.targets.all.is_empty());
+        let mut facts = Vec::new();
         for replica in groups.iter().filter_map(|group| self.router.serving_replica(*group)) {
             let now = replica.log_time();
             replica.with_state(|state| {
                 for name in state.applications() {
                     let unrecorded = Session::named(name.clone());
                     let session = state.sessions().get(name).unwrap_or(&unrecorded);
-                    let is_project = state.projects().get(name).is_some_and(|it| !it.services.is_empty());
+                    let is_project =
+                        state.projects().get(name).is_some_and(|project| !project.services.is_empty());
                     let has_data = state.operations().stateful(name).next().is_some();
-                    if session.backup.settings.offsite.is_some() && (has_data || is_project && has_target) {
+
+                    let has_opted_out = session.backup.settings.offsite.is_none();
+                    let is_worth_a_copy = has_data || (is_project && has_target);
+                    if is_worth_a_copy && !has_opted_out {
                         let OffsiteView { age_ms, proved_ago_ms, .. } =
                             self.offsite_view(session, is_project, now).unwrap_or_default();
                         facts.push(CopyFact { session: name.to_string(), age_ms, proved_ago_ms });

@@ -38,7 +38,10 @@ pub(crate) struct Adoption {
     input: Input,
 }
 
-/// A secret of this fleet that only has the same name must not replace the project's value.
+/// Encrypts a secret, which has arrived in plain, with this fleet's key.
+///
+/// A secret of this fleet that only has the same name must not replace the project's value. So the
+/// mount stays external only if that secret has the same value, and the project may use it.
 fn seal_mount(secret: &mut SecretMount, project: &SessionId, fleet: &ControlState, key: &AuthorityRecord) {
     let value = Zeroizing::new(std::mem::take(&mut secret.sealed));
     secret.sealed = seal_project_secret(key, &secret.name, &value);
@@ -52,7 +55,7 @@ fn seal_mount(secret: &mut SecretMount, project: &SessionId, fleet: &ControlStat
 
 impl Manifest {
     fn seal_secrets(&mut self, fleet: &ControlState) -> Result<(), Failure> {
-        let (_, key) = fleet.data_key().ok_or_else(|| Failure::passing("there is no fleet yet"))?;
+        let (_, key) = fleet.data_key().ok_or_else(|| Failure::transient("there is no fleet yet"))?;
         let project = self.payload.session.clone();
         for mut workload in self.workloads() {
             for secret in workload.secrets() {
@@ -73,6 +76,7 @@ impl Manifest {
             let name = names.get(old)?;
             Some(fleet.membership.members().find(|node| node.profile.name == *name)?.id)
         };
+
         for workload in self.workloads() {
             workload.places.on = workload.places.on.iter().filter_map(namesake).collect();
             let Some(setup) = workload.container.service.as_deref_mut() else { continue };
@@ -102,10 +106,12 @@ impl Manifest {
         }
     }
 
-    /// Encrypted secrets count for a version. Without this, the next `up` would replace containers
-    /// and run completed jobs again.
+    /// Recomputes the versions of the services, which depend on their encrypted secrets, and
+    /// replaces the old versions wherever they appear. Without this, the next `up` would replace
+    /// containers and run completed jobs again.
     fn renew_versions(&mut self) {
         let Some(project) = self.project() else { return };
+        // The new version for each old one.
         let mut renewed = BTreeMap::new();
         for mut services in project.previous.iter().chain([&project.services]).cloned() {
             let old = Vec::from_iter(services.iter().map(Service::version));
@@ -118,11 +124,14 @@ impl Manifest {
         project.daily.hooks = project.daily.hooks.iter().map(|(old, hooks)| (new(*old), *hooks)).collect();
         let completed_at = &mut project.continuity.completed_at;
         *completed_at = completed_at.iter().map(|(old, at)| (new(*old), *at)).collect();
-        for setup in self.workloads().into_iter().filter_map(|it| it.container.service.as_deref_mut()) {
+        for setup in
+            self.workloads().into_iter().filter_map(|workload| workload.container.service.as_deref_mut())
+        {
             setup.version = new(setup.version);
         }
     }
 
+    /// Rewrites the records for this fleet, whose control state is `fleet`.
     fn settle_in(&mut self, fleet: &ControlState) -> Result<(), Failure> {
         let name = self.payload.session.clone();
         let is_consistent = self.project().is_none_or(|project| {
@@ -131,6 +140,7 @@ impl Manifest {
         if !is_consistent {
             return Err(PointError::Damaged("its project is invalid").into());
         }
+
         self.seal_secrets(fleet)?;
         self.replace_hosts(fleet);
         self.forget_the_old_fleet();
@@ -185,6 +195,7 @@ impl Points {
             let batch = batch.to_vec();
             let len = batch.iter().map(|chunk| chunk.len as usize).sum();
             let mut bytes = input.take(len).await?;
+            // The repacker moves to the other thread, and back.
             let full_packs;
             (repacker, full_packs) = Runtime::blocking(move || {
                 let added =
@@ -199,6 +210,7 @@ impl Points {
 
         let (root, stored_root, mut packs) = blocking(move || repacker.finish(outline, payload)).await?;
         let imported = self.expect_import(&root, stored_root.info)?;
+        // From here on `imported` keeps all packs from the collector.
         drop(claims);
         packs.push(stored_root);
         self.store_adopted(packs).await?;

@@ -41,6 +41,7 @@ pub(super) struct Manifest {
 pub(super) struct Workload<'a> {
     pub(super) container: &'a mut ContainerSpec,
     pub(super) places: &'a mut PlacementConstraints,
+    /// The secrets with the logins of its HTTPS routes.
     logins: Vec<&'a mut SecretMount>,
 }
 
@@ -62,6 +63,8 @@ impl Manifest {
         self.application.as_mut()?.entry.project.as_mut()
     }
 
+    /// Every place in the manifest that describes a container: the saved runs, the runs of the
+    /// catalog entry, and the project's present and previous services.
     pub(super) fn workloads(&mut self) -> Vec<Workload<'_>> {
         let mut all = Vec::new();
         for plan in self.payload.runs.iter_mut().map(|run| &mut run.plan) {
@@ -71,6 +74,7 @@ impl Manifest {
                 logins: Vec::new(),
             });
         }
+
         let Some(Application { entry, .. }) = &mut self.application else { return all };
         for run in &mut entry.runs {
             all.push(Workload {
@@ -79,6 +83,7 @@ impl Manifest {
                 logins: Vec::new(),
             });
         }
+
         let Some(Project { services, previous, .. }) = &mut entry.project else { return all };
         for Service { container, places, web, .. } in services.iter_mut().chain(previous.iter_mut().flatten())
         {
@@ -88,6 +93,7 @@ impl Manifest {
         all
     }
 
+    /// Decrypts all secrets with the keys of the old fleet, whose control state is `fleet`.
     fn open_secrets(&mut self, fleet: &ControlState) -> Result<(), Failure> {
         let locked = |name: &str| Failure::lasting(format!("no key in the snapshot opens the secret {name}"));
         for mut workload in self.workloads() {
@@ -111,10 +117,12 @@ impl Manifest {
     }
 }
 
+/// The bytes after their length.
 fn framed(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_le_bytes()[..], bytes].concat()
 }
 
+/// Reads what [`framed`] has written.
 async fn take_frame(input: &mut Input, bytes_max: usize) -> Result<Bytes, Failure> {
     let len = input.take(4).await?.get_u32_le() as usize;
     if len > bytes_max {
@@ -135,7 +143,8 @@ pub(super) async fn read_head(input: &mut Input) -> Result<(Manifest, Outline), 
 }
 
 impl TargetSource {
-    /// `fleet`: the state in a snapshot of the fleet that has taken the point.
+    /// Writes the point as a stream for another fleet. `fleet`: the state in a snapshot of the
+    /// fleet that has taken the point.
     pub(crate) async fn write_portable(
         &self,
         fleet: &ControlState,

@@ -7,33 +7,36 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use longshore_api::types::PointFile;
 use longshore_volumes::archive::{self, TarPart};
-use longshore_volumes::{Chunk, Entry, Tree};
+use longshore_volumes::{Chunk, Entry, Outline, Tree};
 use tokio::sync::mpsc::Sender;
 
 use super::source::{BATCH_CHUNKS, Contents, TargetSource, content_of, send};
 use crate::points::browsing::{self, Found, Readable, shown_name};
 use crate::points::failure::Failure;
 
-/// The damaged files of a tree by their paths, each with the reason.
+/// The damaged files of a tree.
 #[derive(Default)]
-struct Damage(BTreeMap<Vec<u8>, String>);
+struct Damage {
+    reasons_by_path: BTreeMap<Vec<u8>, String>,
+}
 
 impl Damage {
-    /// Notes a file if there is a reason, or if it is a hard link to a damaged one. Returns whether
-    /// it has.
+    /// Notes a file as damaged if there is a reason `why`, or if it is a hard link to a damaged
+    /// file. Returns whether the file is damaged.
     fn note(&mut self, entry: &Entry, why: Option<String>) -> bool {
-        let Some(why) = why.or_else(|| self.0.get(entry.same_as.as_ref()?).cloned()) else { return false };
-        self.0.insert(entry.path.clone(), why);
+        let of_linked_file = || self.reasons_by_path.get(entry.same_as.as_ref()?).cloned();
+        let Some(why) = why.or_else(of_linked_file) else { return false };
+        self.reasons_by_path.insert(entry.path.clone(), why);
         true
     }
 
-    /// `place`: that of the tree, as `VOLUME:/PATH`.
+    /// One line for each damaged file. `place`: that of the tree, as `VOLUME:/PATH`.
     fn lines(self, place: &str) -> Vec<String> {
         let line = |(path, why): (Vec<u8>, String)| {
             let slash = if path.is_empty() || place.ends_with('/') { "" } else { "/" };
             format!("{place}{slash}{}: {why}", String::from_utf8_lossy(&path))
         };
-        self.0.into_iter().map(line).collect()
+        self.reasons_by_path.into_iter().map(line).collect()
     }
 }
 
@@ -55,6 +58,7 @@ fn next_batch(entries: &[Entry]) -> &[Entry] {
     &entries[..fitting.count().max(1)]
 }
 
+/// Appends parts of a tar to `bytes`. `contents` has their chunks.
 fn append(bytes: &mut Vec<u8>, parts: &[TarPart], contents: &Contents) -> Result<(), Failure> {
     for part in parts {
         bytes.extend_from_slice(match part {
@@ -66,8 +70,9 @@ fn append(bytes: &mut Vec<u8>, parts: &[TarPart], contents: &Contents) -> Result
 }
 
 impl TargetSource {
+    /// The volumes with data. The hidden volume comes last in the outline, and is left out.
     async fn data_trees(&self) -> Result<&[(String, Tree)], Failure> {
-        let all = &self.outline().await?.0;
+        let Outline(all) = self.outline().await?;
         Ok(&all[..all.len().min(self.root.data_volumes().len())])
     }
 
@@ -82,7 +87,9 @@ impl TargetSource {
         let damage_in = |tree: &Tree| {
             let mut damage = Damage::default();
             for entry in &tree.entries {
-                let why = entry.extents.iter().find_map(|it| lost.get(self.root.packs.get(&it.chunk.pack)?));
+                let mut packs =
+                    entry.extents.iter().filter_map(|extent| self.root.packs.get(&extent.chunk.pack));
+                let why = packs.find_map(|pack| lost.get(pack));
                 damage.note(entry, why.map(ToString::to_string));
             }
             damage
@@ -96,7 +103,8 @@ impl TargetSource {
                 .collect());
         }
         let found = Found::at(trees, place, &self.stored.session)?;
-        Ok(damage_in(&found.tree.subtree(&found.entry.path).unwrap_or_default()).lines(&found.place()))
+        let subtree = found.tree.subtree(&found.entry.path).unwrap_or_default();
+        Ok(damage_in(&subtree).lines(&found.place()))
     }
 
     /// Writes a file, or a folder as a tar. Returns the files that the tar lacks.
@@ -139,6 +147,7 @@ impl TargetSource {
         Ok(())
     }
 
+    /// Writes the intact files of a tree as entries of a tar, below the folder `top`.
     async fn write_tree(&self, top: &str, tree: &Tree, output: &Sender<Bytes>) -> Result<Damage, Failure> {
         let mut damage = Damage::default();
         let mut rest = &tree.entries[..];
@@ -147,9 +156,11 @@ impl TargetSource {
             let chunks = chunks_of(batch);
             rest = &rest[batch.len()..];
 
-            // A tar cannot take a header back, so a file that exceeds a batch is read twice.
+            // A tar cannot take a header back, so a file that exceeds a batch is read twice: first
+            // to check it, and then to write it.
             if chunks.len() > BATCH_CHUNKS {
-                if !damage.note(first, self.first_loss(&chunks).await?) {
+                let is_damaged = damage.note(first, self.first_loss(&chunks).await?);
+                if !is_damaged {
                     self.write_parts(&mut archive::parts(top, first).into_iter(), output).await?;
                 }
                 continue;
@@ -159,7 +170,8 @@ impl TargetSource {
             let mut bytes = Vec::new();
             for entry in batch {
                 let loss = entry.extents.iter().find_map(|extent| content_of(&contents, &extent.chunk).err());
-                if !damage.note(entry, loss.map(|failure| failure.text)) {
+                let is_damaged = damage.note(entry, loss.map(|failure| failure.text));
+                if !is_damaged {
                     append(&mut bytes, &archive::parts(top, entry), &contents)?;
                 }
             }
@@ -168,6 +180,7 @@ impl TargetSource {
         Ok(damage)
     }
 
+    /// Reads chunks without keeping them. Returns why one is lost, if any is.
     async fn first_loss(&self, chunks: &[Chunk]) -> Result<Option<String>, Failure> {
         for batch in chunks.chunks(BATCH_CHUNKS) {
             if let Some(why) = self.read(batch).await?.into_values().find_map(Result::err) {
@@ -177,6 +190,7 @@ impl TargetSource {
         Ok(None)
     }
 
+    /// Writes the parts of one file, batch by batch. Fails at a lost chunk.
     async fn write_parts(
         &self,
         parts: &mut (impl Iterator<Item = TarPart> + Send),

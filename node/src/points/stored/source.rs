@@ -24,7 +24,7 @@ const PACKS_AT_ONCE: usize = 4;
 /// The plain bytes of chunks by their ids, or why they are lost.
 pub(super) type Contents = BTreeMap<[u8; 32], Result<Vec<u8>, String>>;
 
-/// The results of reads of whole packs.
+/// The results of [`TargetSource::fall_back`], so that a pack is not downloaded for each chunk.
 #[derive(Default)]
 struct Fallbacks {
     recent: VecDeque<(PackInfo, Bytes)>,
@@ -43,7 +43,7 @@ pub(crate) struct TargetSource {
 }
 
 pub(super) async fn send(output: &mpsc::Sender<Bytes>, bytes: impl Into<Bytes>) -> Result<(), Failure> {
-    output.send(bytes.into()).await.map_err(|_| Failure::passing("the output was closed"))
+    output.send(bytes.into()).await.map_err(|_| Failure::transient("the output was closed"))
 }
 
 pub(super) fn content_of<'a>(contents: &'a Contents, chunk: &Chunk) -> Result<&'a [u8], Failure> {
@@ -71,6 +71,7 @@ impl TargetSource {
             }
             read => read?,
         };
+
         let (keys, root) = open(&stored_root).expect("the target returns only a root that opens");
         Ok(Self {
             target: target.clone(),
@@ -175,16 +176,19 @@ impl TargetSource {
         Ok(contents)
     }
 
+    /// Reads and decrypts chunks of the pack with this number in the root.
     async fn read_pack(&self, number: u32, chunks: Vec<Chunk>) -> Result<Contents, Failure> {
         let pack = *self.root.packs.get(&number).ok_or(PointError::Damaged("its root lacks a pack"))?;
+
+        // One request covers all the chunks. If the pack is lost, the span is empty.
         let start = chunks.iter().map(|chunk| chunk.offset).min().unwrap_or(0);
         let end = chunks.iter().map(|chunk| chunk.offset + chunk.stored).max().unwrap_or(0);
-        let span =
-            match self.target.range(self.stored.writer, &self.stored.session, pack, start, end - start).await
-            {
-                Err(error) if error.may_pass => return Err(error.into()),
-                span => span.unwrap_or_default(),
-            };
+        let read =
+            self.target.range(self.stored.writer, &self.stored.session, pack, start, end - start).await;
+        let span = match read {
+            Err(error) if error.may_pass => return Err(error.into()),
+            span => span.unwrap_or_default(),
+        };
 
         let mut opener = Opener::new(&self.keys);
         let mut open = |chunk: &Chunk, bytes: &[u8], offset: u32| {
@@ -206,7 +210,8 @@ impl TargetSource {
         Ok(contents)
     }
 
-    /// An older version of a pack, or its spare.
+    /// Downloads a whole pack. If that is damaged, the target tries its older versions and its
+    /// spare.
     async fn fall_back(&self, pack: PackInfo) -> Result<Bytes, TargetError> {
         if let Some(known) = self.fallbacks.lock().get(pack) {
             return known;
@@ -231,7 +236,9 @@ impl Fallbacks {
     fn note(&mut self, pack: PackInfo, read: Result<Bytes, TargetError>) {
         match read {
             Ok(bytes) => self.recent.push_front((pack, bytes)),
-            Err(error) => drop(self.lost.insert(pack, error)),
+            Err(error) => {
+                self.lost.insert(pack, error);
+            }
         }
         self.recent.truncate(PACKS_AT_ONCE);
     }

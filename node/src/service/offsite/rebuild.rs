@@ -200,7 +200,7 @@ impl NodeApi {
         let goes_back = last_copy.is_some_and(|copy| copy.unix_ms > point.unix_ms);
         if has_volumes || goes_back || point.unix_ms > rebuild.snapshot_ms {
             let job = point.unix_ms ^ rebuild.began_ms;
-            self.work.points.restore_caches(&name, point, (job, NO_SWITCH)).await.map_err(failed)?;
+            self.work.points.restore_caches(&name, point, job, NO_SWITCH).await.map_err(failed)?;
         }
         let force = waiver == Waiver::AllPaths;
         let lost_paths = if force { Box::pin(self.forget_lost_paths(&name)).await? } else { Vec::new() };

@@ -1,0 +1,69 @@
+//! The end of a new or imported point: its holders get all its packs, and learn of it.
+
+use futures_util::future::join_all;
+use longshore_core::NodeId;
+use longshore_model::sessions::{Holder, HolderState, Point, Report, Session};
+use longshore_volumes::PackInfo;
+
+use super::catalog::CatalogNews;
+use super::failure::Failure;
+use super::holders::Uploader;
+use super::runner::Attempt;
+use super::source::root_of;
+
+impl Attempt {
+    /// Puts a new point into the catalogs of its holders. The group's leader does that too, but may
+    /// die first. Fails only if no holder has noted the point.
+    pub(super) async fn announce(&self, point: &Point) -> Result<(), Failure> {
+        let session = Session { points: Vec::new(), job: None, ..self.info.session.clone() };
+        let news = Box::new(CatalogNews::Point { session, point: point.clone() });
+        let mut replies =
+            join_all(point.complete().map(|node| self.points.tell_news(node, news.clone()))).await;
+
+        if replies.iter().any(Result::is_ok) {
+            return Ok(());
+        }
+        replies.pop().unwrap_or(Ok(()))
+    }
+
+    /// Gives holders the packs of an imported point, which are on this node.
+    pub(super) async fn spread(&self, point: &Point) -> Result<Report, Failure> {
+        let points = &self.points;
+        let source = points.source(point).await?;
+        Box::pin(points.restore_blobs(&source, &self.progress)).await?;
+
+        let candidates = points.holder_candidates(&self.info.session.name, self.job.home, &[]);
+        let mut uploader = Uploader::new(points, self.job.id, candidates, vec![points.core.me]).await?;
+        // People import a point when the fleet's own copies of these very packs have rotted.
+        uploader.rereads = true;
+        let holders =
+            self.complete_holders(uploader, source.root.packs.values().copied(), root_of(point)).await?;
+
+        let holders = holders.into_iter().map(|node| self.holder(node, None)).collect();
+        Ok(Report::Captured(Box::new(Point { holders, taken: self.info.now, ..point.clone() })))
+    }
+
+    /// Lets the holders copy what they lack of a point. Returns those that have all of it.
+    pub(super) async fn complete_holders(
+        &self,
+        uploader: Uploader,
+        packs: impl Iterator<Item = PackInfo>,
+        root: PackInfo,
+    ) -> Result<Vec<NodeId>, Failure> {
+        self.progress.begin("copying to the holders", 0);
+        let on_copied = |done_bytes, total_bytes| {
+            self.progress.advance(|progress| {
+                progress.done_bytes = done_bytes;
+                progress.total_bytes = total_bytes;
+            });
+        };
+        uploader.complete(&packs.chain([root]).collect::<Vec<_>>(), &on_copied).await
+    }
+
+    /// The record of a holder of a new point. If the node also holds the `base`, whose packs the
+    /// point shares, its last check is that of the base.
+    pub(super) fn holder(&self, node: NodeId, base: Option<&Point>) -> Holder {
+        let checked = base.and_then(|base| base.holder(node)).map_or(self.info.now, |before| before.checked);
+        Holder { node, state: HolderState::Complete, checked, repaired: 0 }
+    }
+}
