@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use hyper::{HeaderMap, header};
+use longshore_core::backoff::next_pause;
 use longshore_core::{Instant, Runtime};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
@@ -37,7 +38,7 @@ impl Backoff {
     /// `asked`: the reply's `Retry-After`, which counts if it is longer.
     pub fn next_pause(&mut self, asked: Duration) -> Duration {
         let own = self.next + self.next * (Runtime::random_u64() % 64) as u32 / 256;
-        self.next = (self.next * 2).min(PAUSE_MAX);
+        self.next = next_pause(self.next, PAUSE_MAX);
         own.min(PAUSE_MAX).max(asked)
     }
 }

@@ -6,6 +6,7 @@
 //! nor a transport.
 
 pub mod access_token;
+pub mod backoff;
 pub mod blob;
 pub mod cow_box;
 pub mod decoding;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::FormatLevel;
+use longshore_core::backoff::next_pause;
 use longshore_core::ids::GroupId;
 use longshore_core::machine::COMMAND_BYTES_MAX;
 use longshore_core::machine::{GroupError, StateMachine};
@@ -80,7 +81,7 @@ impl<'a> RetryBackoff<'a> {
     pub(crate) async fn pause(&mut self, seen: u64) {
         self.redirects = 0;
         let until = self.deadline.min(Instant::now() + self.pause);
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        self.pause = next_pause(self.pause, PAUSE_MAX);
         tokio::select! {
             biased;
             _ = self.retry_signal.after(seen) => {}

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use longshore_core::backoff::doubled;
 use longshore_core::ids::{NodeId, ReplicaId};
 use longshore_core::machine::Member;
 use longshore_core::{Instant, Runtime};
@@ -95,7 +96,7 @@ impl CandidateBackoff {
             self.candidates += 1;
         }
         let doublings = self.candidates.saturating_sub(1).min(DOUBLINGS_MAX);
-        let time = CANDIDATE_TIME * (1 << doublings);
+        let time = doubled(CANDIDATE_TIME, doublings);
         if voted.is_some_and(|(_, ago)| ago < time) {
             return true;
         }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use longshore_core::backoff::next_pause;
 use longshore_core::ids::{GroupId, NodeId, ReplicaId};
 use longshore_core::neighbours::SMALL_FLEET;
 use longshore_core::{Instant, Runtime};
@@ -255,7 +256,7 @@ impl NetTransferLeader<Types> for Client {
 
 impl NetBackoff<Types> for Client {
     fn backoff(&self) -> Option<Backoff> {
-        let delays = std::iter::successors(Some(BACKOFF_MIN), |d| Some((*d * 2).min(BACKOFF_MAX)));
+        let delays = std::iter::successors(Some(BACKOFF_MIN), |last| Some(next_pause(*last, BACKOFF_MAX)));
         Some(Backoff::new(delays))
     }
 }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use longshore_core::backoff::doubled;
 use longshore_core::ids::NodeId;
 use longshore_core::{Instant, Runtime};
 use parking_lot::Mutex;
@@ -516,7 +517,7 @@ fn uses(route: &LinkState, link: &Link) -> bool {
 /// The pause before the next dial: a random part between half and all of the exponential backoff.
 /// Nodes that lost their connections at the same time then do not all dial at the same time.
 fn backoff(failures: u32) -> Duration {
-    let pause = BACKOFF_MIN.saturating_mul(1 << failures.min(16)).min(BACKOFF_MAX);
+    let pause = doubled(BACKOFF_MIN, failures.min(16)).min(BACKOFF_MAX);
     let mut random = [0u8; 2];
     Runtime::entropy(&mut random);
     pause.mul_f64(0.5 + 0.5 * f64::from(u16::from_be_bytes(random)) / f64::from(u16::MAX))

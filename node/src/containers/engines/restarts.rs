@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use longshore_core::Instant;
+use longshore_core::backoff::doubled;
 
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// After exit code 0. Docker restarts a container at once that has run for this long, and loops
@@ -38,7 +39,7 @@ impl Restarts {
                 history.count = 0;
             }
             let longest = if is_clean { CLEAN_PAUSE_MAX } else { PAUSE_MAX };
-            let due = history.last + (Duration::from_secs(1) * (1 << history.count.min(6))).min(longest);
+            let due = history.last + doubled(Duration::from_secs(1), history.count.min(6)).min(longest);
             if history.count > 0 && now < due {
                 return Some(due - now);
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::Runtime;
+use longshore_core::backoff::doubled;
 use longshore_model::layers::{ImageKey, Platform};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -73,7 +74,7 @@ impl Layers {
         // What the engine has. It is listed again only after a change.
         let (mut names, mut failures) = (None, 0);
         loop {
-            let pause = self.pace() * (1 << failures.min(DOUBLINGS_MAX));
+            let pause = doubled(self.pace(), DOUBLINGS_MAX.min(failures));
             if Runtime::timeout(pause, self.duties.changed.notified()).await.is_ok() {
                 Runtime::sleep(SETTLE).await;
                 names = None;

@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use longshore_core::backoff::next_pause;
+
 /// Number of attempts in a row without an engine after which the breaker opens.
 const FAILURES_MAX: u32 = 3;
 /// How long the breaker is open the first time. Each failed trial doubles it, up to the maximum.
@@ -56,7 +58,7 @@ impl<I: Copy + PartialOrd + std::ops::Add<Duration, Output = I>> Breaker<I> {
     /// The trial found no engine.
     pub(super) fn trial_failed(&mut self, now: I) {
         if let Some((_, pause)) = self.open {
-            let pause = (pause * 2).min(PAUSE_MAX);
+            let pause = next_pause(pause, PAUSE_MAX);
             self.open = Some((now + pause, pause));
         }
         self.trial = false;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
+use longshore_core::backoff::doubled;
 use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 use longshore_model::operations::SubOperationId;
 use longshore_raft::consensus::formats::Formats;
@@ -243,7 +244,7 @@ impl Offers {
         queue.next += 1;
         if let Some(kept) = queue.kept.get_mut(&sub) {
             kept.due =
-                Instant::now() + UNANSWERED_PAUSE * (1 << kept.unanswered.min(UNANSWERED_DOUBLINGS_MAX));
+                Instant::now() + doubled(UNANSWERED_PAUSE, kept.unanswered.min(UNANSWERED_DOUBLINGS_MAX));
             kept.number = number;
             kept.unanswered += 1;
         }

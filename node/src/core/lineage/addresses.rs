@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use longshore_core::backoff::next_pause;
 use longshore_core::detector::PeerState;
 use longshore_core::{NodeId, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -79,7 +80,7 @@ impl Lineage {
                 continue;
             }
             let longest = if alive.is_empty() { SEARCH_PAUSE_MAX_ALONE } else { SEARCH_PAUSE_MAX };
-            pause = (pause * 2).min(longest);
+            pause = next_pause(pause, longest);
             if let Err(refused) = self.ask_for_addresses(&alive, &*network, &seeds).await {
                 return self.refuse(refused);
             }

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use longshore_core::backoff::next_pause;
 use longshore_core::machine::LogTime;
 use longshore_core::{Blob, Instant, NodeId, Runtime};
 use longshore_model::audit::{AuditCommand, SegmentId, SegmentInfo};
@@ -196,7 +197,7 @@ impl Saver {
             }
             let mut searches = self.searches.lock();
             let [first, longest] = SEARCH_PAUSES;
-            let pause = searches.get(&id).map_or(first, |search| (search.pause * 2).min(longest));
+            let pause = searches.get(&id).map_or(first, |search| next_pause(search.pause, longest));
             searches.insert(id, Search { next: Instant::now() + pause, pause });
         }
         if !gone.is_empty() && replica.is_leader() {

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use longshore_core::backoff::next_pause;
 use longshore_core::machine::{GroupError, GroupStatus, Member};
 use longshore_core::membership::MemberStatus;
 use longshore_core::ring::{Change, ChangeId};
@@ -224,7 +225,7 @@ async fn until_caught_up(replica: &PartitionReplica, learners: &BTreeSet<Replica
     let mut pause = CATCH_UP_POLL_MIN;
     while !learners.iter().all(|learner| is_caught_up(&replica.status(), *learner)) {
         Runtime::sleep(pause).await;
-        pause = (pause * 2).min(CATCH_UP_POLL_MAX);
+        pause = next_pause(pause, CATCH_UP_POLL_MAX);
     }
 }
 
