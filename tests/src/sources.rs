@@ -109,6 +109,9 @@ pub const PURE: &[&str] = &["raft/core/src/", "node/model/src/"];
 /// the file that re-exports it.
 pub const IMPURE: &[&str] = &["raft/core/src/runtime/", "raft/core/src/lib.rs"];
 
+/// The folder of the reconcilers that call the API, each through a narrow trait of its own.
+pub const RECONCILERS: &str = "node/src/service/background/";
+
 /// Identifiers that pure code must not use.
 const IMPURE_WORDS: &[&str] = &[
     "tokio",
@@ -261,6 +264,9 @@ pub fn file_violations(source: &Source) -> Vec<String> {
     let is_node_library = source.path.starts_with("node/src/") && source.path != "node/src/main.rs";
     if is_node_library && has_word(&code, "longshore_client") {
         report("imports the command line; move what both need to node/api/src/command/".to_owned());
+    }
+    if source.path.starts_with(RECONCILERS) && has_word(&code, "NodeApi") {
+        report("names NodeApi; declare a trait with the calls that the reconciler needs".to_owned());
     }
     let is_in = |places: &[&str]| places.iter().any(|place| source.path.starts_with(place));
     if is_in(PURE) && !is_in(IMPURE) {

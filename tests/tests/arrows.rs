@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use longshore_tests::binary::workspace;
 use longshore_tests::modules::{against_the_order, cycles};
 use longshore_tests::sources::{
-    LAYERS, LINES_MAX, MUTANTS, Source, all, code_of, dependency_violations, feature_violations,
+    LAYERS, LINES_MAX, MUTANTS, RECONCILERS, Source, all, code_of, dependency_violations, feature_violations,
     file_violations,
 };
 
@@ -92,6 +92,7 @@ fn every_file_follows_the_rules() {
             "no sources were found in {dir}"
         );
     }
+    assert!(sources.iter().any(|source| source.path.starts_with(RECONCILERS)), "{RECONCILERS} is gone");
     let violations: Vec<String> = sources.iter().flat_map(file_violations).collect();
     assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
 }
@@ -228,6 +229,7 @@ fn each_file_rule_can_fail() {
         ("storage/src/log/mod.rs", "let db = sled::open(path);", "names sled"),
         ("node/src/containers/operations/mod.rs", "use bollard::Docker;", "names bollard"),
         ("node/src/system/serve.rs", "use longshore_client::cli;", "imports the command line"),
+        ("node/src/service/background/snapshots.rs", "struct S(Arc<NodeApi>);", "names NodeApi"),
         ("raft/core/src/voters.rs", "use tokio::sync::mpsc;", "pure code names tokio"),
         ("node/model/src/cache.rs", "use std::time::Instant;", "pure code names Instant"),
         ("node/model/src/cache.rs", "use std::time::{Duration, SystemTime};", "pure code names SystemTime"),

@@ -1,11 +1,12 @@
 //! The node behind the HTTP API: validates requests, turns them into commands, and converts the
-//! state for replies.
+//! state for replies. What the fleet does without a request is in [`background`].
 //!
 //! Must never: change anything except through the log of the control group, or of the group
 //! concerned.
 
 mod access;
 mod audit;
+mod background;
 mod containers;
 mod health;
 mod images;
@@ -18,6 +19,7 @@ mod operations;
 mod points;
 mod policy;
 mod projects;
+mod reconcilers;
 mod ring;
 mod rotation;
 mod scaling;
@@ -52,7 +54,7 @@ use crate::fleet::recovery::Surveyor;
 use crate::fleet::ring::{PartitionRouter, Replicas};
 use crate::metrics::MetricsClient;
 use crate::points::Points;
-use crate::ports::{Edge, GitRemotes, HostProbe, Webhooks, certificates};
+use crate::ports::{Edge, HostProbe, Webhooks, certificates};
 use crate::projects::Projects;
 use crate::scaling::Scaler;
 use access::caller::Caller;
@@ -60,9 +62,9 @@ use access::control_contact::ControlContact;
 pub(crate) use access::gate::NodeGate;
 pub(crate) use health::last_hour::LastHour;
 use health::overview::Overviews;
-pub(crate) use notifications::Notifier;
 use operations::traces::EndedOperations;
 use policy::checks::{OpenSessions, WARNING_REPORTS_MAX};
+pub(crate) use reconcilers::Reconcilers;
 use scaling::ReportedRuns;
 pub(crate) use validation::checkup::Exposure;
 use views::name_of;
@@ -70,9 +72,8 @@ use views::name_of;
 /// How long a listing waits for a quorum before it shows the local state.
 const LISTING_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The servers outside the fleet that a node calls.
+/// The servers outside the fleet that requests call.
 pub(crate) struct Outside {
-    pub(crate) git: Arc<dyn GitRemotes>,
     pub(crate) webhooks: Arc<dyn Webhooks>,
     pub(crate) certifier: Arc<dyn certificates::Certifier>,
     pub(crate) edge: Arc<dyn Edge>,
@@ -115,6 +116,7 @@ pub(crate) struct NodeApi {
     /// The client is the fleet's own, which deploys a commit.
     commit: Option<Arc<projects::FollowedCommit>>,
     contact: Arc<ControlContact>,
+    /// The reconciler of the ingress notes these, and `health` shows them.
     failing_duties: Arc<ingress::FailingDuties>,
     led_groups: Arc<health::led_groups::LedGroups>,
     recent_placements: Arc<RecentPlacements>,

@@ -7,7 +7,7 @@ pub(super) const ORDER_ANEW_WITH_EACH_LEADER: Mutant = Mutant {
     name: "order-anew-with-each-leader",
     description: "a leader ignores the order that is on record",
     class: BugClass::AppliedTwice,
-    plant: InjectionPoint::Hook(&["node/src/service/ingress/orders.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/service/background/ingress/orders.rs"]),
     exposed_by: "A leader that dies during an order.",
     profiles: &[Profile::Applications],
 };
@@ -34,7 +34,7 @@ pub(super) const END_EVERY_PAUSE_EARLY: Mutant = Mutant {
     name: "end-every-pause-early",
     description: "a name that has always led to the fleet counts as moved",
     class: BugClass::WrongLimit,
-    plant: InjectionPoint::Hook(&["node/src/service/ingress/orders.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/service/background/ingress/orders.rs"]),
     exposed_by: "A name that the authority refuses.",
     profiles: &[Profile::Applications],
 };

@@ -17,8 +17,10 @@ use crate::fleet::history::HistoryClient;
 use crate::gateway::{Gateway, NodeGuard};
 use crate::metrics::{MetricsClient, Sources};
 use crate::node::secure_api::{SecureApiServer, Served};
-use crate::ports::{ApiEndpoint, CachePort, GatewayHost, OpenListener, SecureApi, TraceCollector};
-use crate::service::{ApiDependencies, Exposure, LastHour, NodeApi, NodeGate, Notifier, Outside};
+use crate::ports::{
+    ApiEndpoint, CachePort, GatewayHost, GitRemotes, OpenListener, SecureApi, TraceCollector,
+};
+use crate::service::{ApiDependencies, Exposure, LastHour, NodeApi, NodeGate, Outside, Reconcilers};
 use crate::telemetry::traces::{Exporter, Resource};
 
 /// The address of the API without TLS, if other hosts can reach it.
@@ -75,6 +77,7 @@ impl Base<'_> {
     pub(super) fn start_service(
         &self,
         dependencies: ApiDependencies,
+        git: Arc<dyn GitRemotes>,
         left: CancellationToken,
         collector: Option<Arc<dyn TraceCollector>>,
     ) -> Arc<NodeApi> {
@@ -101,12 +104,13 @@ impl Base<'_> {
             Runtime::run_loop("trace exporter", exporter.run());
             Runtime::run_loop("traces of former leaders", service.clone().take_over_traces(tasks.clone()));
         }
-        run_until_stopped("automatic deploys", tasks, service.clone().automate());
-        run_until_stopped("ingress", tasks, service.clone().keep_ingress());
-        let notifier = Notifier::new(service.clone());
+
+        let Reconcilers { deploys, ingress, notifier, snapshots } = Reconcilers::new(&service, git);
+        run_until_stopped("automatic deploys", tasks, deploys.run());
+        run_until_stopped("ingress", tasks, ingress.run());
         intake.responders.open(&notifier);
         run_until_stopped("notifications", tasks, notifier.run());
-        run_until_stopped("snapshots for targets", tasks, service.clone().store_snapshots());
+        run_until_stopped("snapshots for targets", tasks, snapshots.run());
         run_until_stopped("troubles", tasks, service.clone().publish_troubles());
         run_until_stopped("proxy watch", tasks, service.clone().watch_proxy());
         Runtime::run_loop("events", service.clone().note_events(tasks.clone()));

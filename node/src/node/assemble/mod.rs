@@ -106,15 +106,11 @@ pub(super) async fn assemble(
 
     let api = CancellationToken::new();
     let left = CancellationToken::new();
-    let outside = crate::service::Outside {
-        git: ports.git,
-        webhooks: ports.webhooks,
-        certifier: ports.certifier,
-        edge: ports.edge,
-    };
+    let outside =
+        crate::service::Outside { webhooks: ports.webhooks, certifier: ports.certifier, edge: ports.edge };
     let dependencies =
         base.service_dependencies(&work, audit, last_hour, Arc::clone(&cache), exposure, outside);
-    let service = base.start_service(dependencies, left.clone(), ports.collector);
+    let service = base.start_service(dependencies, ports.git, left.clone(), ports.collector);
     let points = Arc::clone(&work.points);
     base.serve_metrics(work, &service);
     let listeners = Listeners::new(&base, &service, api.clone());

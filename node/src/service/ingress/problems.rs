@@ -12,7 +12,7 @@ use crate::service::health::problems::{Code, Problem};
 
 /// Something that the control leader does for the ingress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Duty {
+pub(in crate::service) enum Duty {
     Float,
     AddressCommand,
     DnsCleanup,
@@ -60,7 +60,7 @@ impl Duty {
 pub(in crate::service) struct FailingDuties(Mutex<BTreeMap<Duty, Instant>>);
 
 impl FailingDuties {
-    pub(super) fn note(&self, duty: Duty, fails: bool) {
+    pub(in crate::service) fn note(&self, duty: Duty, fails: bool) {
         let mut all = self.0.lock();
         all.retain(|duty, since| since.elapsed() < duty.shown_for());
         if fails {

@@ -9,6 +9,7 @@ use longshore_model::ingress::{FILE_BYTES_MAX, IngressCommand, domain_name, wild
 
 use super::claims::check_ports;
 use super::invalid;
+use super::site_keys::seal_certificate;
 use super::views::certificate_view;
 use crate::projects::NameTraffic;
 use crate::service::NodeApi;
@@ -78,7 +79,7 @@ impl IngressService for NodeApi {
             )
             .hint("see /etc/resolv.conf, or the setting `proxy.upstreams`")
         };
-        self.ask_addresses(&name).await.ok_or_else(silent)
+        self.ingress_probes().ask_addresses(&name).await.ok_or_else(silent)
     }
 
     async fn renew_certificate(&self, name: String) -> Result<DomainView, ApiError> {
@@ -124,7 +125,7 @@ impl IngressService for NodeApi {
             return Err(invalid(format!("the certificate {why}")));
         }
         self.linearize().await?;
-        let certificate = self.for_the_record(checked).map_err(invalid)?;
+        let certificate = seal_certificate(&self.core, checked).map_err(invalid)?;
         let view = certificate_view(&certificate);
         self.change_ingress(IngressCommand::AddOwn(certificate)).await.map(|()| view)
     }

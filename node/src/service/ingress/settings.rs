@@ -9,6 +9,7 @@ use longshore_certificates::tls::has_certificates;
 use longshore_model::ingress::{Authority, FILE_BYTES_MAX, Settings, check_subnets, is_service_name};
 
 use super::invalid;
+use super::site_keys::seal_key;
 use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
@@ -66,7 +67,7 @@ impl NodeApi {
         let sealed = |text: &String| {
             let (id, key) = binding(text)
                 .ok_or("the file of --eab-file must have KEY_ID:HMAC_KEY, as the authority has given them")?;
-            self.seal_key(&key.into()).map(|sealed| (id, sealed))
+            seal_key(&self.core, &key.into()).map(|sealed| (id, sealed))
         };
         // Another contact means another account.
         let before = self.ingress(|it| it.settings.authority.clone()).filter(|it| it.directory == directory);

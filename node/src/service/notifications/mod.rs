@@ -1,20 +1,16 @@
-//! Tells people of the fleet's problems.
+//! The receivers of notifications. `background/notifications` decides what they get, and when.
 //!
 //! | Module | Job |
 //! |---|---|
-//! | [`notifier`] | gathers the problems of all nodes, on the control leader |
-//! | [`digest`] | decides what the next message says |
-//! | [`delivery`] | sends messages and heartbeats |
-//! | [`formats`] | their texts |
+//! | [`sending`] | sends one message |
+//! | [`formats`] | words it for each kind of receiver |
 //! | [`refusals`] | reads the replies |
 //!
 //! Must never: show or log a receiver's URL.
 
-mod delivery;
-mod digest;
 mod formats;
-mod notifier;
 mod refusals;
+mod sending;
 
 use longshore_api::service::NotificationService;
 use longshore_api::types::*;
@@ -22,7 +18,8 @@ use longshore_core::Runtime;
 use longshore_macros::service;
 use longshore_model::control::{Command, Notifications, NotifyCommand, Receiver, ReceiverKind};
 
-pub(crate) use self::notifier::Notifier;
+pub(super) use self::refusals::Undelivered;
+pub(super) use self::sending::call_receiver;
 use super::health::problems::{Code, Problem};
 use super::{NodeApi, group_error};
 use crate::core::credentials::{RECEIVER_URL, seal_project_secret};
@@ -105,7 +102,8 @@ impl NotificationService for NodeApi {
         let (receiver, shown) = self.receiver_named(&name).await?;
         let message =
             longshore_model::control::Notification { unix_ms: Runtime::unix_time_ms(), ..Default::default() };
-        if let Err(refusals::Undelivered { why, .. }) = self.call_receiver(&receiver, &message).await {
+        let sent = call_receiver(&self.core, &*self.work.outside.webhooks, &receiver, &message).await;
+        if let Err(Undelivered { why, .. }) = sent {
             let error = ApiError::new(
                 ErrorCode::Conflict,
                 format!("{} has not accepted the request: {why}", receiver.host),
@@ -120,7 +118,7 @@ impl NotificationService for NodeApi {
 }
 
 impl NodeApi {
-    async fn change_notifications(&self, command: NotifyCommand) -> Result<(), ApiError> {
+    pub(super) async fn change_notifications(&self, command: NotifyCommand) -> Result<(), ApiError> {
         self.propose(Command::Notify(Box::new(command))).await.map(drop)
     }
 

@@ -10,12 +10,12 @@ const SECRET_BYTES_MIN: usize = 6;
 
 /// Why a message was not delivered.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Undelivered {
-    pub(super) why: String,
+pub(in crate::service) struct Undelivered {
+    pub(in crate::service) why: String,
     /// The fault is in this message, so it must not hold back the next ones.
-    pub(super) is_refusal: bool,
+    pub(in crate::service) is_refusal: bool,
     /// The pause that the receiver asks for, or zero.
-    pub(super) retry_after: Duration,
+    pub(in crate::service) retry_after: Duration,
 }
 
 impl From<String> for Undelivered {

@@ -3,7 +3,6 @@
 //! Must never: put a target on record that has not passed its test.
 
 mod rebuild;
-mod snapshots;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

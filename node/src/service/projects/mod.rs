@@ -3,7 +3,7 @@
 //! Must never: return or log the value of a secret or a variable.
 
 mod activity;
-mod automation;
+pub(super) mod automation;
 mod beginnings;
 mod builds;
 mod caches;

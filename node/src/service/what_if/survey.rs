@@ -212,9 +212,11 @@ impl NodeApi {
                 })
                 .min(),
         });
+        let probes = self.ingress_probes();
         let asked = Vec::from_iter(
-            hosts.states.keys().filter(|_| front.float.is_some()).map(|node| self.as_holder(*node).boxed()),
+            hosts.states.keys().filter(|_| front.float.is_some()).map(|node| probes.as_holder(*node).boxed()),
         );
-        Front { can_hold: answers(asked).await.into_iter().collect(), ..front }
+        let can_hold = answers(asked).await.into_iter().collect();
+        Front { can_hold, ..front }
     }
 }

@@ -9,6 +9,7 @@ use longshore_model::projects::{
     AutomationChange, DailyChange, Project, ProjectInfo, Repository, UpdateOrder,
 };
 
+use super::git::open_secret;
 use super::updates::Asker;
 use crate::service::NodeApi;
 use crate::service::keys::router_error;
@@ -110,7 +111,7 @@ impl AutomationService for NodeApi {
         this.linearize().await?;
         [&repository.key_secret, &repository.env_secret]
             .into_iter()
-            .try_for_each(|it| this.open_secret(&name, it.as_ref()).map(drop))?;
+            .try_for_each(|it| open_secret(&this.core, &name, it.as_ref()).map(drop))?;
         let known = this.router.project(&name).await.map_err(router_error)?.map(|info| info.project);
         if let Some(other) = known.filter(|it| {
             !takes_over && !it.services.is_empty() && it.daily.repository != Some(repository.place())

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_api::service::ApiStream;
 use longshore_api::snapshot::seal;
-use longshore_api::types::SnapshotQuery;
+use longshore_api::types::ApiError;
+use longshore_core::backoff::doubled;
 use longshore_core::{Instant, Runtime};
 use longshore_model::codec;
 use longshore_model::control::{Command, ControlState};
@@ -21,8 +22,11 @@ use longshore_model::sessions::{BackupChange, SessionChange};
 use longshore_offsite::{ErrorKind, TargetError};
 use parking_lot::Mutex;
 
+use super::node_name;
+use crate::core::Core;
+use crate::fleet::ring::PartitionRouter;
 use crate::offsite::{RecoveryKey, is_rehearsal};
-use crate::service::NodeApi;
+use crate::points::Points;
 
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
 const EVERY_MS: u64 = 3_600_000;
@@ -33,6 +37,21 @@ const PAUSE_AFTER_A_FAILURE: Duration = Duration::from_secs(30);
 const PRUNING_PAUSE_MAX: Duration = Duration::from_millis(EVERY_MS);
 /// Bytes that are encrypted at a time.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// The call of the API that makes a snapshot, as for `snapshot save`.
+pub(in crate::service) trait SnapshotSource: Send + Sync {
+    /// The fleet's state, not encrypted. The stream ends with an error if a group is missing.
+    fn whole_snapshot(&self) -> BoxFuture<'_, Result<ApiStream<Bytes>, ApiError>>;
+}
+
+/// Keeps a current snapshot of the fleet in each backup target, and prunes the old ones.
+pub(crate) struct SnapshotUploader {
+    pub(in crate::service) core: Arc<Core>,
+    pub(in crate::service) router: PartitionRouter,
+    /// Opens the targets.
+    pub(in crate::service) points: Arc<Points>,
+    pub(in crate::service) source: Arc<dyn SnapshotSource>,
+}
 
 /// What the cipher has written.
 #[derive(Clone, Default)]
@@ -52,7 +71,7 @@ fn failed(error: impl ToString) -> TargetError {
     ErrorKind::Unavailable.because(error.to_string())
 }
 
-/// As `snapshot save` would write it.
+/// Encrypts a snapshot piece by piece, into the bytes that `snapshot save` would write.
 fn encrypted(
     plain: ApiStream<Bytes>,
     key: &RecoveryKey,
@@ -65,34 +84,39 @@ fn encrypted(
             offsets.map(move |at| Ok::<_, TargetError>(piece.slice(at..piece.len().min(at + PIECE_BYTES)))),
         )
     });
-    let sealed =
-        stream::try_unfold((pieces.try_flatten().boxed(), Some(cipher)), move |(mut pieces, cipher)| {
-            let output = output.clone();
-            async move {
-                let Some(mut cipher) = cipher else { return Ok(None) };
-                let cipher = match pieces.try_next().await? {
-                    Some(piece) => Runtime::blocking(move || cipher.write_all(&piece).map(|()| Some(cipher)))
-                        .await
-                        .flatten(),
-                    None => cipher.finish().map(|_| None),
-                };
-                let bytes = Bytes::from(std::mem::take(&mut *output.0.lock()));
-                Ok(Some((bytes, (pieces, cipher.map_err(failed)?))))
-            }
-        });
+
+    // The state of the stream has the cipher until its last bytes are written.
+    let start = (pieces.try_flatten().boxed(), Some(cipher));
+    let sealed = stream::try_unfold(start, move |(mut pieces, cipher)| {
+        let output = output.clone();
+        async move {
+            let Some(mut cipher) = cipher else { return Ok(None) };
+            let cipher = match pieces.try_next().await? {
+                Some(piece) => {
+                    Runtime::blocking(move || cipher.write_all(&piece).map(|()| Some(cipher))).await.flatten()
+                }
+                None => cipher.finish().map(|_| None),
+            };
+            let bytes = Bytes::from(std::mem::take(&mut *output.0.lock()));
+            Ok(Some((bytes, (pieces, cipher.map_err(failed)?))))
+        }
+    });
     Ok(sealed.boxed())
 }
 
-/// What a snapshot must have to be of use: keys, secrets, users, logins and certificates.
+/// Describes a snapshot of this state. Its fingerprint covers what a rebuild cannot do without:
+/// secrets, users, logins and certificates.
 fn basis(state: &ControlState) -> SnapshotCopy {
-    let (ingress, mut bytes) = (&state.ingress, Vec::new());
+    let ingress = &state.ingress;
     let certificates = Vec::from_iter(ingress.issuances.values().map(|it| &it.certificate));
     let targets = Vec::from_iter(state.targets.all.values().map(|it| &it.sealed));
+    let mut bytes = Vec::new();
     codec::encode_into(
         &(&state.secrets, &state.secret_projects, &state.access, &state.credentials),
         &mut bytes,
     );
     codec::encode_into(&(&ingress.settings, &ingress.root, &ingress.own, certificates, targets), &mut bytes);
+
     let keys = state.data_keys().count() as u32;
     SnapshotCopy {
         unix_ms: Runtime::unix_time_ms(),
@@ -114,7 +138,8 @@ enum Duty {
 impl Duty {
     fn of(record: &TargetRecord, now: SnapshotCopy) -> Option<Self> {
         let is_current = |last: &SnapshotCopy| {
-            (last.keys, last.fingerprint) == (now.keys, now.fingerprint)
+            last.keys == now.keys
+                && last.fingerprint == now.fingerprint
                 && now.unix_ms.abs_diff(last.unix_ms) < EVERY_MS
         };
         match record.snapshot.filter(is_current) {
@@ -153,58 +178,92 @@ impl Attempt {
         match (self.outcome, duty) {
             (Outcome::NotStored, _) => PAUSE_AFTER_A_FAILURE,
             (Outcome::NotPruned, Duty::Prune(_)) => {
-                PAUSE_AFTER_A_FAILURE.saturating_mul(2u32.saturating_pow(self.repeats)).min(PRUNING_PAUSE_MAX)
+                doubled(PAUSE_AFTER_A_FAILURE, self.repeats).min(PRUNING_PAUSE_MAX)
             }
             _ => PAUSE,
         }
     }
 }
 
-impl NodeApi {
+/// What the loop keeps between its passes.
+#[derive(Default)]
+struct History {
+    /// The last attempts, by the target's sealed credentials, so that new ones are tried at once.
+    attempts: BTreeMap<Vec<u8>, Attempt>,
+    hashed: Option<HashedState>,
+}
+
+/// The [`basis`] of one version of the control state, so that an unchanged one is not hashed again.
+#[derive(Clone, Copy)]
+struct HashedState {
+    version: u64,
+    basis: SnapshotCopy,
+}
+
+/// A target that needs work in this pass.
+struct DueTarget {
+    name: String,
+    record: TargetRecord,
+    duty: Duty,
+    last_attempt: Option<Attempt>,
+}
+
+impl History {
+    fn current_basis(&mut self, state: &ControlState, version: u64) -> SnapshotCopy {
+        self.hashed.take_if(|hashed| hashed.version != version);
+        let hashed = self.hashed.get_or_insert_with(|| HashedState { version, basis: basis(state) });
+        SnapshotCopy { unix_ms: Runtime::unix_time_ms(), ..hashed.basis }
+    }
+
+    fn forget_removed_targets(&mut self, state: &ControlState) {
+        self.attempts.retain(|sealed, _| state.targets.all.values().any(|record| record.sealed == *sealed));
+    }
+
+    fn due_targets(&mut self, state: &ControlState, version: u64) -> Vec<DueTarget> {
+        // A snapshot from the middle of a rebuild would hide the one that it began with.
+        let is_rebuilding = state.targets.rebuild.as_ref().is_some_and(|rebuild| rebuild.holds);
+        if state.targets.all.is_empty() || is_rebuilding {
+            return Vec::new();
+        }
+
+        let now = self.current_basis(state, version);
+        let mut due = Vec::new();
+        for (name, record) in &state.targets.all {
+            let Some(duty) = Duty::of(record, now) else { continue };
+            let last_attempt = self.attempts.get(&record.sealed).copied();
+            let is_paused = last_attempt.is_some_and(|last| last.ended.elapsed() < last.pause_before(duty));
+            if !is_paused && !is_rehearsal(record) {
+                due.push(DueTarget { name: name.clone(), record: record.clone(), duty, last_attempt });
+            }
+        }
+        due
+    }
+}
+
+impl SnapshotUploader {
     /// Never returns.
-    pub(crate) async fn store_snapshots(self: Arc<Self>) {
-        // By the sealed credentials, so that new ones are tried at once.
-        let mut attempts = BTreeMap::<Vec<u8>, Attempt>::new();
-        let mut known = None::<(u64, SnapshotCopy)>;
+    pub(crate) async fn run(self) {
+        let mut history = History::default();
         loop {
             Runtime::sleep(PASS_INTERVAL).await;
-            let (version, is_leader) = (self.core.group.version(), self.core.is_leader());
+            let version = self.core.group.version();
+            let is_leader = self.core.is_leader();
             let due = self.core.group.with_state(|state| {
-                attempts.retain(|sealed, _| state.targets.all.values().any(|it| it.sealed == *sealed));
-                // A snapshot from the middle of a rebuild would hide the one that it began with.
-                let is_rebuilding = state.targets.rebuild.as_ref().is_some_and(|it| it.holds);
-                if !is_leader || state.targets.all.is_empty() || is_rebuilding {
-                    return Vec::new();
-                }
-                known.take_if(|(seen, _)| *seen != version);
-                let (_, now) = *known.get_or_insert_with(|| (version, basis(state)));
-                let now = SnapshotCopy { unix_ms: Runtime::unix_time_ms(), ..now };
-
-                let mut due = Vec::new();
-                for (name, record) in &state.targets.all {
-                    let Some(duty) = Duty::of(record, now) else { continue };
-                    let last = attempts.get(&record.sealed).copied();
-                    let is_paused = last.is_some_and(|last| last.ended.elapsed() < last.pause_before(duty));
-                    if !is_paused && !is_rehearsal(record) {
-                        due.push(Box::pin(self.attempt_at_target(name.clone(), record.clone(), duty, last)));
-                    }
-                }
-                due
+                history.forget_removed_targets(state);
+                if is_leader { history.due_targets(state, version) } else { Vec::new() }
             });
-            attempts.extend(join_all(due).await);
+
+            let attempts = Vec::from_iter(due.iter().map(|target| Box::pin(self.attempt_at(target))));
+            let ended = join_all(attempts).await;
+            for (target, attempt) in due.into_iter().zip(ended) {
+                history.attempts.insert(target.record.sealed, attempt);
+            }
         }
     }
 
-    /// Returns the attempt, with the target's sealed credentials as its key.
-    async fn attempt_at_target(
-        &self,
-        name: String,
-        record: TargetRecord,
-        duty: Duty,
-        last: Option<Attempt>,
-    ) -> (Vec<u8>, Attempt) {
-        let outcome = self.store_and_prune(&name, &record, duty).await;
-        (record.sealed, Attempt::after(last, outcome))
+    async fn attempt_at(&self, target: &DueTarget) -> Attempt {
+        let outcome = self.store_and_prune(&target.name, &target.record, target.duty).await;
+        Attempt::after(target.last_attempt, outcome)
     }
 
     async fn store_and_prune(&self, name: &str, record: &TargetRecord, duty: Duty) -> Outcome {
@@ -239,13 +298,14 @@ impl NodeApi {
         record: &TargetRecord,
         outcome: Result<SnapshotCopy, String>,
     ) {
-        let outcome = outcome.map_err(|why| format!("{}: {why}", self.node_name(self.core.me)));
+        let outcome = outcome.map_err(|why| format!("{}: {why}", node_name(&self.core, self.core.me)));
         let report = TargetCommand::Snapshot { name: name.to_owned(), writer: record.writer, outcome };
         // If this is lost, a later attempt reports again.
         let _ = self.core.group.propose(Command::Target(Box::new(report))).await;
     }
 
-    /// Otherwise `status` would vouch for the vanished copies until the next ones are due.
+    /// Makes every project copy a recovery point to the target soon. Otherwise `status` would vouch
+    /// for the vanished copies until the next ones are due.
     async fn hasten_copies(&self, name: &str, record: &TargetRecord) -> Result<(), TargetError> {
         for info in self.router.all_sessions(None).await.map_err(failed)? {
             if info.session.backup.copy_in(name, record.writer).is_some() {
@@ -260,26 +320,28 @@ impl NodeApi {
         Ok(())
     }
 
+    /// Returns the size of the stored snapshot.
     async fn store_snapshot(
         &self,
         name: &str,
         record: &TargetRecord,
         unix_ms: u64,
     ) -> Result<u64, TargetError> {
-        let open = self.work.points.offsite().open(Some(name))?;
+        let open = self.points.offsite().open(Some(name))?;
         open.target.check_marker().await?;
-        let has_none = open.target.snapshots().await?.iter().all(|it| it.writer.0 != record.writer);
+
+        let has_none = open.target.snapshots().await?.iter().all(|stored| stored.writer.0 != record.writer);
         if has_none && record.snapshot.is_some() {
             tracing::warn!(target = name, "the fleet's backups have vanished from a target");
             self.hasten_copies(name, record).await?;
         }
-        let plain =
-            self.snapshot(SnapshotQuery::default(), None).await.map_err(|error| failed(error.message))?;
+
+        let plain = self.source.whole_snapshot().await.map_err(|error| failed(error.message))?;
         open.target.put_snapshot(unix_ms, encrypted(plain, &open.key)?).await
     }
 
     async fn prune_snapshots(&self, name: &str) -> Result<(), TargetError> {
-        let open = self.work.points.offsite().open(Some(name))?;
+        let open = self.points.offsite().open(Some(name))?;
         let now_ms = Runtime::unix_time_ms();
         let keep = |all: &[u64]| Retention::OF_SNAPSHOTS.keep(all.iter().copied(), now_ms);
         open.target.prune_snapshots(&keep).await
