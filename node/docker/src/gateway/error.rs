@@ -219,10 +219,7 @@ fn can(user: &str, permission: Permission) -> String {
 
 /// A client's text for a message: in quotes, without control characters, and cut if it is long.
 pub(super) fn quoted(text: &str) -> String {
-    match text.char_indices().nth(QUOTED_MAX) {
-        Some((end, _)) => format!("{:?}...", &text[..end]),
-        None => format!("{text:?}"),
-    }
+    longshore_model::messages::quoted_up_to(text, QUOTED_MAX)
 }
 
 #[cfg(test)]

@@ -14,3 +14,11 @@ pub mod host_loss;
 pub mod host_wait;
 pub mod part_reason;
 pub mod uncertain;
+
+/// A user's text for a message: in quotes, with escapes, and cut after `chars_max` characters.
+pub fn quoted_up_to(text: &str, chars_max: usize) -> String {
+    match text.char_indices().nth(chars_max) {
+        Some((end, _)) => format!("{:?}...", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}

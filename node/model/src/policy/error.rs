@@ -35,8 +35,5 @@ pub struct Mistake {
 
 /// The text in quotes, without control characters, and shortened if it is long.
 pub(super) fn quoted(text: &str) -> String {
-    match text.char_indices().nth(QUOTED_MAX) {
-        Some((end, _)) => format!("{:?}...", &text[..end]),
-        None => format!("{text:?}"),
-    }
+    crate::messages::quoted_up_to(text, QUOTED_MAX)
 }
