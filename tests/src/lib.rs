@@ -13,6 +13,7 @@
 )]
 
 mod acceptor;
+mod added_fields;
 pub mod address;
 pub mod binary;
 pub mod canary;

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use crate::added_fields::added_field_violations;
+
 /// A Rust file: its path relative to the workspace's root, and its text.
 #[derive(Debug, Clone)]
 pub struct Source {
@@ -300,6 +302,7 @@ pub fn file_violations(source: &Source) -> Vec<String> {
     if attribute_without_reason(&code) {
         report("has an `allow` or `expect` attribute without a reason".to_owned());
     }
+    added_field_violations(&code).into_iter().for_each(report);
     violations
 }
 

@@ -11,8 +11,9 @@ use bincode::{Decode, Encode};
 /// With its default value it has no bytes, so older values keep theirs. Otherwise `MARK` comes
 /// first.
 ///
-/// It must stand directly before an `Option` or a `bool`, whose first byte is 0 or 1. Several in a
-/// row need different marks, from 2.
+/// The next field must never begin with `MARK`. So it is an `Option` or a `bool`, whose first byte
+/// is 0 or 1, or an enum with no more variants than `MARK`. Several in a row need different marks.
+/// `tests/tests/arrows.rs` checks this.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Added<T, const MARK: u8>(pub T);
 
