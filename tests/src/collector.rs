@@ -33,7 +33,8 @@ struct Received {
     requests: AtomicUsize,
 }
 
-/// See the module's docs. Dropping it closes the port.
+/// An OpenTelemetry collector for tests, which keeps the spans that it receives. Dropping it closes
+/// the port.
 #[derive(Debug)]
 pub struct Collector {
     address: SocketAddr,

@@ -20,7 +20,7 @@ use crate::wait::{eventually, eventually_value};
 /// Time limit of a command, and of a container's start.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// See the module's docs.
+/// A test fleet of three nodes, each with an engine and a guard.
 #[derive(Debug)]
 pub struct Protected {
     /// One for each peer.

@@ -282,6 +282,10 @@ pub fn file_violations(source: &Source) -> Vec<String> {
     if !source.text.starts_with("//!") {
         report("does not start with module docs (`//!`)".to_owned());
     }
+    let mut comments = source.text.lines().map(str::trim).filter(|line| line.starts_with("//"));
+    if comments.any(|line| line.to_lowercase().contains("see the module's docs")) {
+        report("refers to the module's docs; say in one sentence what the item is".to_owned());
+    }
     let is_code = |line: &&str| !line.is_empty() && !line.starts_with("//");
     let lines = source.text.lines().map(str::trim).filter(is_code).count();
     if lines > LINES_MAX {

@@ -249,6 +249,7 @@ fn each_file_rule_can_fail() {
         ("node/src/node.rs", "#[cfg(feature = \"simulation\")]\nfn f() {}", "only the simulation"),
         ("node/src/node.rs", "#[allow(dead_code)]\nfn f() {}", "without a reason"),
         ("node/src/node.rs", "struct S {\n    a: Added<u8, 2>,\n    b: u8,\n}", "follows an `Added` field"),
+        ("node/src/node.rs", "/// See the module's docs.\nstruct S;", "refers to the module's docs"),
         ("node/src/node.rs", "#[expect(clippy::all)]\nfn f() {}", "without a reason"),
     ];
     for (path, code, violation) in cases {

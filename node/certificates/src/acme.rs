@@ -16,7 +16,7 @@ use crate::{files, local};
 /// After this time, the directory and the host's authorities are read again.
 const SESSION_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// See the module's docs.
+/// The [`Certifier`] that speaks ACME with a real authority.
 #[derive(Default)]
 pub struct Acme(Mutex<Option<(Instant, Account)>>);
 

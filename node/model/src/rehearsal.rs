@@ -16,7 +16,7 @@ const FIRST_INDEX: u64 = 1 << 56;
 /// It stands for the group's leader.
 const PROPOSER: NodeId = NodeId(1);
 
-/// See the module's docs.
+/// One application's state, with imagined hosts that obey its log at once.
 #[derive(Debug, Clone)]
 pub struct Rehearsal {
     pub name: SessionId,

@@ -10,7 +10,7 @@ use crate::control::{Amendment, List, Request, Setup, call, in_time};
 use crate::error::Error;
 use crate::routes::{Routes, Status};
 
-/// See the module's docs.
+/// The node's end of the connection over which its proxy gets routes.
 #[derive(Debug)]
 pub struct RouteSender {
     folder: PathBuf,

@@ -48,7 +48,7 @@ pub struct Activity {
 /// Runs a command for a script. The flag: it may write.
 pub(crate) type Dispatch = fn(&mut Draft<'_>, &[Bytes], bool) -> Reply;
 
-/// See the module's docs.
+/// A keyspace with the effects of commands that are not committed yet.
 #[derive(Debug)]
 pub struct Draft<'a> {
     base: &'a Keyspace,

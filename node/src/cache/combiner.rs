@@ -60,7 +60,7 @@ impl Queue {
     }
 }
 
-/// See the module's docs. One per node.
+/// Packs the changes of many connections into one command for each group. One per node.
 pub(super) struct Combiner {
     router: PartitionRouter,
     queues: Mutex<BTreeMap<Target, Queue>>,

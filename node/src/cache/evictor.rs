@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const HIGH_PERCENT: u64 = 95;
 const LOW_PERCENT: u64 = 90;
 
-/// See the module's docs. One per node.
+/// The loop that removes keys from namespaces that are nearly full. One per node.
 pub(crate) struct Evictor {
     pub(crate) runner: Arc<Runner>,
 }

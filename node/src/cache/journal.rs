@@ -29,7 +29,7 @@ pub(super) enum AppendError {
     Failed(#[from] io::Error),
 }
 
-/// See the module's docs.
+/// The file that keeps writes without a quorum across a restart.
 pub(super) struct Journal {
     disk: Arc<dyn Disk>,
     key: [u8; 32],

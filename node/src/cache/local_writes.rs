@@ -71,7 +71,7 @@ struct Pending {
 /// The reply to each command. `None`: it needs a quorum.
 type Replies = Vec<Option<Result<KeyReply, KeyError>>>;
 
-/// See the module's docs. One per node.
+/// Holds the writes that wait for their group's quorum to return. One per node.
 pub(super) struct LocalWrites {
     core: Arc<Core>,
     router: PartitionRouter,

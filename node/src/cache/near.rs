@@ -18,7 +18,7 @@ use quick_cache::unsync::{Cache, DefaultLifecycle};
 use super::peers::Found;
 use super::reads::Need;
 
-/// See the module's docs.
+/// How long a value from another node is used. A follower may lag for as long.
 pub(super) const LIFE: Duration = Duration::from_millis(20);
 /// Memory for the values of all namespaces.
 const BYTES_MAX: u64 = 32 << 20;
@@ -46,7 +46,8 @@ impl Weighter<Name, Copied> for ByBytes {
     }
 }
 
-/// See the module's docs. The hasher has no random key, so that simulated runs can be repeated.
+/// The values that this node has recently read from other nodes. The hasher has no random key, so
+/// that simulated runs can be repeated.
 pub(super) struct NearCache(Mutex<Cache<Name, Copied, ByBytes, BuildHasherDefault<DefaultHasher>>>);
 
 impl Default for NearCache {

@@ -60,7 +60,7 @@ pub(super) enum ProtocolError {
     Http,
 }
 
-/// See the module's docs.
+/// Turns the bytes of one connection into Redis requests.
 #[derive(Debug, Default)]
 pub(super) struct RequestParser {
     buffer: BytesMut,

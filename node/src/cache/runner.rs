@@ -32,12 +32,12 @@ use crate::core::Core;
 use crate::fleet::ring::PartitionRouter;
 use crate::telemetry::counters::{KeyOutcome, KeyVerb};
 
-/// See the module's docs.
+/// A group's tasks pause while their unsent replies have this many bytes.
 pub(super) const REPLY_BYTES_MAX: usize = 2 << 20;
 /// Number of locks for updates. Keys share them by their hash.
 const UPDATE_LOCKS: usize = 256;
 
-/// See the module's docs. One per node.
+/// Runs the reads and writes of Redis clients in the groups of their keys. One per node.
 pub(crate) struct Runner {
     pub(super) core: Arc<Core>,
     pub(super) router: PartitionRouter,

@@ -16,7 +16,7 @@ use crate::fleet::ring::Rules;
 /// For each group, the entry with the last write. `None`: it is not known.
 pub(super) type Written = BTreeMap<GroupId, Option<u64>>;
 
-/// See the module's docs.
+/// The namespace and the read settings of one connection, and its own writes.
 #[derive(Debug, Clone)]
 pub(super) struct Scope {
     pub(super) namespace: Arc<str>,

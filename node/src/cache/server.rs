@@ -39,7 +39,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const STALL_MAX: Duration = Duration::from_secs(60);
 const IDLE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// See the module's docs. One per node.
+/// The Redis server: its listeners and its connected clients. One per node.
 pub(crate) struct CacheServer {
     core: Arc<Core>,
     pub(super) hosting: Arc<Hosting>,

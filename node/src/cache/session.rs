@@ -30,7 +30,7 @@ const NAME_BYTES_MAX: usize = 8 << 10;
 /// A client with such a name continues the session of the token that follows.
 const TOKEN_PREFIX: &[u8] = b"ls1.";
 
-/// See the module's docs.
+/// The state that a Redis client builds up on its connection.
 pub(super) struct Session {
     pub(super) record: Arc<ClientRecord>,
     pub(super) is_resp3: bool,

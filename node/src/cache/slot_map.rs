@@ -23,7 +23,7 @@ pub(super) struct Owner {
     pub(super) address: SocketAddr,
 }
 
-/// See the module's docs.
+/// Assigns each Redis Cluster slot to the node that clients should ask.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SlotMap {
     pub(super) fleet: FleetId,

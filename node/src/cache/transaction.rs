@@ -28,7 +28,7 @@ pub(super) struct Summary {
     pub(super) database: Option<u8>,
 }
 
-/// See the module's docs.
+/// The watched keys and queued commands of one connection, until EXEC.
 #[derive(Default)]
 pub(super) struct Transaction {
     watched: BTreeMap<(u8, Bytes), Watch>,

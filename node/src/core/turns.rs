@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// See the module's docs.
+/// Lets the tasks for one key run one after another.
 #[derive(Debug, Default)]
 pub(crate) struct Turns(parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
 

@@ -73,7 +73,7 @@ pub(crate) enum NotRecorded {
     Refused(Refusal),
 }
 
-/// See the module's docs.
+/// The client of one request to the gateway, with its rights.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pub(crate) actor: Actor,

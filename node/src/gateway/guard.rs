@@ -22,7 +22,7 @@ use crate::fleet::audit::AuditReporter;
 use crate::fleet::ring::PartitionRouter;
 use crate::service::NodeGate;
 
-/// See the module's docs.
+/// Gives the gateway the fleet's users, limits and audit log.
 pub(crate) struct NodeGuard {
     pub(crate) core: Arc<Core>,
     pub(crate) gate: Arc<NodeGate>,

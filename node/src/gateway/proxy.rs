@@ -96,7 +96,7 @@ fn recorded(refusal: Refusal) -> Refused {
     (refusal, event)
 }
 
-/// See the module's docs.
+/// Serves the gateway's requests: checks each one, and forwards it to the engine.
 pub(super) struct Proxy {
     pub(super) guard: Arc<dyn Guard>,
     pub(super) host: Arc<dyn GatewayHost>,

@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The subject of its fault.
 const NAME: &str = "the gateway to Docker's API";
 
-/// See the module's docs.
+/// Keeps the gateway's sockets as the operator has configured them.
 pub(crate) struct Gateway {
     host: Arc<dyn GatewayHost>,
     server: Server,

@@ -22,7 +22,7 @@ use crate::metrics::MetricsServer;
 use crate::telemetry::traces::Tracer;
 use crate::wire::{Kind, Responders};
 
-/// See the module's docs. One per node.
+/// Routes each message from another node to the part that handles it. One per node.
 pub(crate) struct MessageHandler {
     pub(crate) router: Arc<Router>,
     pub(crate) offers: Arc<Offers>,

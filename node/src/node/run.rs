@@ -70,7 +70,7 @@ pub enum Exit {
     Restart,
 }
 
-/// See the module's docs.
+/// The entry point that runs a node, from its start until it stops.
 #[derive(Debug)]
 pub struct Node;
 

@@ -49,7 +49,7 @@ impl Served {
     }
 }
 
-/// See the module's docs.
+/// The loop that opens one TLS port while the fleet has users.
 pub(super) struct SecureApiServer {
     pub(super) core: Arc<Core>,
     pub(super) service: Arc<NodeApi>,

@@ -11,7 +11,7 @@ const CHECK_BYTES: usize = 3;
 const CHARS: usize = (32 + CHECK_BYTES) * 8 / 5;
 const GROUP_CHARS: usize = 7;
 
-/// See the module's docs.
+/// The secret without which the backups in a target cannot be read.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct RecoveryKey([u8; 32]);
 

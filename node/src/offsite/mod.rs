@@ -108,7 +108,7 @@ pub(crate) struct OpenTarget {
     pub(crate) target: Target,
 }
 
-/// See the module's docs. One per node.
+/// Gives this node access to the fleet's backup targets. One per node.
 pub(crate) struct Offsite {
     core: Arc<Core>,
     connect: ConnectTarget,

@@ -59,7 +59,7 @@ impl Subnet {
     }
 }
 
-/// See the module's docs.
+/// What the gateway needs from its host: sockets, and what containers could reach.
 pub trait GatewayHost: Send + Sync {
     /// The sockets that the operator wants. Blocks.
     fn wanted(&self) -> io::Result<Vec<GatewaySocket>>;

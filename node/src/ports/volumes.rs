@@ -35,7 +35,7 @@ pub enum VolumeError {
 /// What all calls of the port return.
 pub type VolumeResult<'a, T> = BoxFuture<'a, Result<T, VolumeError>>;
 
-/// See the module's docs.
+/// Access to an engine's named volumes, and to the containers that use them.
 pub trait VolumeHost: Send + Sync + 'static {
     /// The files of a `local` volume without options. Others are never read: one that is not
     /// mounted looks like an empty folder.

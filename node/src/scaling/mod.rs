@@ -55,7 +55,7 @@ pub(crate) struct ScalerParts {
     pub(crate) hosting: Arc<crate::containers::projects::Hosting>,
 }
 
-/// See the module's docs. One per node.
+/// The autoscaler, which adapts the number of containers to their load. One per node.
 pub(crate) struct Scaler {
     parts: ScalerParts,
     router: PartitionRouter,

@@ -9,7 +9,7 @@ use longshore_api::listener::{BoxFuture, Listener, TcpApiListener, UnixApiListen
 use super::secure_api::TlsPort;
 use crate::ports::{CachePort, OpenListener, SecureApi, proxy};
 
-/// See the module's docs.
+/// One TCP port for Redis clients.
 pub(super) struct TcpCachePort {
     pub(super) address: SocketAddr,
     pub(super) is_cluster: bool,

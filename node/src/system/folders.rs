@@ -19,7 +19,7 @@ use super::host_paths;
 use super::project_files::make_private;
 use crate::ports::{FolderState, Located};
 
-/// See the module's docs.
+/// Treats the folders of projects on this host as volumes.
 #[derive(Debug, Clone)]
 pub(super) struct Folders(PathBuf);
 

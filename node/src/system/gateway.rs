@@ -20,7 +20,7 @@ use crate::ports::{GatewayClient, GatewayHost, GatewayListener, Subnet};
 /// Flag of a usable route (`RTF_UP` in linux/route.h).
 const ROUTE_UP: u32 = 0x1;
 
-/// See the module's docs.
+/// The gateway's real host, with unix sockets.
 #[derive(Debug)]
 pub(super) struct UnixGatewayHost {
     sockets: GatewaySockets,

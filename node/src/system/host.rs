@@ -40,7 +40,7 @@ struct CpuTimes {
     all: u64,
 }
 
-/// See the module's docs.
+/// The real probe of this host's load, which reads `/proc`.
 #[derive(Debug)]
 pub(super) struct ProcHost {
     data_dir: PathBuf,

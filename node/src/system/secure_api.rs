@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 
 use crate::ports::{OnRefused, SecureApi};
 
-/// See the module's docs.
+/// The TCP address at which the API is served over TLS.
 pub(super) struct TlsPort(pub(super) SocketAddr);
 
 impl SecureApi for TlsPort {

@@ -20,7 +20,7 @@ const GRACE: Duration = Duration::from_millis(150);
 /// Time between two turns. A handshake takes about a third of it, and 1,000 turns take 5 s.
 const STEP: Duration = Duration::from_millis(5);
 
-/// See the module's docs. One per replica.
+/// Spreads a new leader's first messages to many learners over time. One per replica.
 #[derive(Debug, Default)]
 pub(crate) struct Introductions {
     turns: Mutex<Turns>,

@@ -21,7 +21,7 @@ const BUSY_GAP: Duration = Duration::from_millis(5);
 const WINDOW: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The pauses of one follower. See the module's docs.
+/// The pauses in which entries gather for one follower that commits do not need.
 pub(super) struct SparePauses {
     state: State,
     news: Arc<News>,

@@ -14,7 +14,7 @@ use crate::story::{OPEN, Stay, Story, gaps};
 
 const NAME: &str = "forecast";
 
-/// See the module's docs.
+/// Checks that a failure has the effects that `what-if` has forecast.
 #[derive(Debug, Default)]
 pub struct Forecasts {
     story: Story,

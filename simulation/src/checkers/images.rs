@@ -17,7 +17,7 @@ use crate::observation::{Checker, HostId, Observation, Property, Seen, Verified,
 
 const NAME: &str = "images";
 
-/// See the module's docs.
+/// Checks that the disks hold the images that the operator's commands need.
 #[derive(Debug, Default)]
 pub struct Images {
     needed: BTreeSet<String>,

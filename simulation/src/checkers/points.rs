@@ -23,7 +23,7 @@ pub(super) const NAME: &str = "points";
 /// A host that reaches the fleet again has ended its old containers within this time.
 const CATCH_UP_MS: u64 = 20_000;
 
-/// See the module's docs.
+/// Checks recovery points against what applications find in their volumes.
 #[derive(Debug, Default)]
 pub struct Points {
     volumes: BTreeMap<(HostId, String), AppState>,

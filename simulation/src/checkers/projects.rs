@@ -18,7 +18,7 @@ use crate::plan::HostId;
 
 const NAME: &str = "projects";
 
-/// See the module's docs.
+/// Checks deploys and projects against the rules at the top of this file.
 #[derive(Debug, Default)]
 pub struct Projects {
     home: Option<HostId>,

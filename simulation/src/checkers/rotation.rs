@@ -15,7 +15,7 @@ use crate::observation::{Checker, Observation, Property, Seen, Verified, Violati
 
 const NAME: &str = "rotation";
 
-/// See the module's docs.
+/// Checks key rotations against the rules at the top of this file.
 #[derive(Debug, Default)]
 pub struct Rotations {
     /// The highest that each node has ever shown.

@@ -16,7 +16,7 @@ const NAME: &str = "scaling";
 /// The rule's tolerance, and the error of a measurement, in percent.
 const SLACK_PERCENT: u64 = 115;
 
-/// See the module's docs.
+/// Checks autoscaling against the rules at the top of this file.
 #[derive(Debug, Default)]
 pub struct Scaling {
     /// The number of copies after each run's last change, and its log time.

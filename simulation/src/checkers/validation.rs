@@ -12,7 +12,7 @@ use crate::observation::{Checker, Observation, Property, Seen, Verified, Violati
 const NAME: &str = "validation";
 const DOCTOR_MAX_MS: u64 = 10_000;
 
-/// See the module's docs.
+/// Checks `doctor` and `validate` against the rules at the top of this file.
 #[derive(Debug, Default)]
 pub struct Validations {
     holder: Option<u32>,

@@ -52,7 +52,7 @@ pub(crate) struct Loss {
     pub(crate) to: i64,
 }
 
-/// See the module's docs.
+/// One simulated run as an operator would have seen it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Story {
     /// The time from which the plan counts.

@@ -11,7 +11,7 @@ const VALUE_BYTES_MAX: usize = 8 << 10;
 const ENDPOINT_NAMES: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "endpoint_url"];
 const REGION_NAMES: [&str; 3] = ["AWS_REGION", "AWS_DEFAULT_REGION", "region"];
 
-/// See the module's docs.
+/// What is needed to log in to a bucket, and to trust its server.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
     pub access_key: String,

@@ -43,7 +43,7 @@ impl ErrorKind {
     }
 }
 
-/// See the module's docs.
+/// The error of a request to a backup target.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct TargetError {

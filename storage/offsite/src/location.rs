@@ -14,7 +14,7 @@ const DEFAULT_REGION: &str = "us-east-1";
 const URL_BYTES_MAX: usize = 400;
 const CA_BYTES_MAX: usize = 64 << 10;
 
-/// See the module's docs.
+/// The address of a backup target: a bucket or a folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Location {
     /// `s3://bucket/prefix` or `/absolute/folder`.

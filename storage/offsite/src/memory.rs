@@ -131,7 +131,7 @@ fn refused(text: &str) -> TargetError {
     ErrorKind::Refused.because(text)
 }
 
-/// See the module's docs. Clones share the bucket.
+/// A fake bucket in memory, into which tests can inject faults. Clones share the bucket.
 #[derive(Clone)]
 pub struct MemoryObjects {
     state: Arc<Mutex<State>>,

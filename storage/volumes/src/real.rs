@@ -31,7 +31,7 @@ const KINDS: [(Kind, FileType); 6] = [
     (Kind::BlockDevice, FileType::BlockDevice),
 ];
 
-/// See the module's docs.
+/// A volume that is read and written through this host's file system.
 #[derive(Debug)]
 pub struct RealVolume {
     top: OwnedFd,

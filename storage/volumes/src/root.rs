@@ -32,7 +32,7 @@ pub struct VolumeSummary {
     pub bytes: u64,
 }
 
-/// See the module's docs.
+/// The small record of a recovery point from which all its files are found.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Root {
     pub volumes: Vec<VolumeSummary>,

@@ -37,7 +37,7 @@ impl SocketModes {
     pub const MOUNTED: Self = Self { file: 0o666, folder: 0o700 };
 }
 
-/// See the module's docs. Dropping it removes the file.
+/// A listening unix socket, and its file. Dropping it removes the file.
 #[derive(Debug)]
 pub struct UnixSocket {
     listener: UnixListener,

@@ -32,7 +32,7 @@ enum Place {
     End,
 }
 
-/// See the module's docs.
+/// Removes the owner's label from one reply of the engine.
 #[derive(Debug)]
 pub(super) struct LabelFilter {
     /// `"NAME":"`, as it begins in the engine's JSON.

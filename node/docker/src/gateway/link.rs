@@ -37,7 +37,7 @@ pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// A body that is passed on piece by piece.
 pub type Pieces = UnsyncBoxBody<Bytes, BoxError>;
 
-/// See the module's docs.
+/// One connection over which the gateway forwards requests to the engine.
 pub struct EngineLink {
     sender: http1::SendRequest<Pieces>,
     announced: ApiVersion,

@@ -153,7 +153,7 @@ pub enum Source<'a> {
     Acme(&'a Authority),
 }
 
-/// See the module's docs.
+/// The fleet's settings, names and certificates for HTTPS.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Ingress {
     /// Counts the changes.

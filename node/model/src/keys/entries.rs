@@ -18,7 +18,8 @@ pub(super) type KeyName = ByteView;
 /// Tables with room for fewer keys do not shrink.
 const SHRINK_MIN: usize = 16;
 
-/// See the module's docs. Each table has a random seed, so clients cannot choose colliding keys.
+/// The entries of keys, by name. Each table has a random seed, so clients cannot choose colliding
+/// keys.
 #[derive(Clone)]
 pub(super) struct Entries<V> {
     by_name: IndexMap<Name, V, foldhash::fast::RandomState>,

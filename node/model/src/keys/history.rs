@@ -119,7 +119,7 @@ impl Winner {
     }
 }
 
-/// See the module's docs.
+/// The past writes of one key, as far as a merge needs them.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct History {
     /// The entries with its first and its last change.

@@ -62,7 +62,7 @@ pub struct Restored {
     pub until: LogTime,
 }
 
-/// See the module's docs.
+/// All keys of one whole namespace, with their values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keyspace {
     pub(super) databases: Vec<Database>,

@@ -120,7 +120,7 @@ impl PartialEq for Bin {
 
 impl Eq for Bin {}
 
-/// See the module's docs.
+/// The keyspaces of all whole namespaces in one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WholeKeys {
     namespaces: BTreeMap<String, Namespace>,

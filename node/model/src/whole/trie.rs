@@ -36,7 +36,7 @@ enum Node<V> {
     Branch(Box<[Trie<V>; CHILDREN]>),
 }
 
-/// See the module's docs.
+/// A map from names to values that is cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Trie<V> {
     node: Option<Arc<Node<V>>>,

@@ -30,7 +30,7 @@ const PIPELINE_MAX: usize = 1_024;
 /// Replies are sent once they have this many bytes, and after the last one.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// See the module's docs.
+/// One Redis client's connection, with its buffers and its state.
 pub(super) struct Connection {
     server: Arc<CacheServer>,
     stream: Box<dyn ByteStream>,

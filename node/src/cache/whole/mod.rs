@@ -96,7 +96,7 @@ pub(crate) enum WholeError {
     Refused(String),
 }
 
-/// See the module's docs. One per node.
+/// Runs requests for whole namespaces, here or on the leader of their group. One per node.
 pub(crate) struct Wholes {
     core: Arc<Core>,
     router: PartitionRouter,

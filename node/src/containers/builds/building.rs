@@ -21,7 +21,7 @@ use crate::docker::{
 /// Size of the chunks sent to the engine.
 const SEND_BYTES: usize = 256 << 10;
 
-/// See the module's docs. One per node.
+/// Runs the attempts of image builds on this node's engine. One per node.
 pub(crate) struct BuildRunner {
     core: Arc<Core>,
     pub(crate) contexts: Arc<Contexts>,

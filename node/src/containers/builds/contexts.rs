@@ -58,7 +58,7 @@ type ReadRefs = Box<dyn Fn() -> BoxFuture<'static, Result<OpenContexts, String>>
 /// The time of an attempt and its result.
 type TimedResult<I> = (I, Result<(), String>);
 
-/// See the module's docs. One per node.
+/// The build contexts that this node stores. One per node.
 pub(crate) struct Contexts {
     disk: Arc<dyn Disk>,
     dir: &'static str,

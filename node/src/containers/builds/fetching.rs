@@ -44,7 +44,7 @@ pub(super) struct Sources {
     pub(super) unreachable: usize,
 }
 
-/// See the module's docs.
+/// The download of one build context from another node.
 pub(crate) struct ContextFetcher<'a> {
     pub(crate) contexts: &'a Arc<Contexts>,
     pub(crate) transport: &'a TransportRef,

@@ -12,7 +12,8 @@ use super::contexts::{ContextError, Contexts, blocking};
 /// Bytes buffered before each write to disk.
 pub(super) const WRITE_BYTES: usize = 256 << 10;
 
-/// See the module's docs. Dropping it before [`Upload::finish`] deletes the received bytes.
+/// A build context that is being received. Dropping it before [`Upload::finish`] deletes the
+/// received bytes.
 pub(crate) struct Upload {
     contexts: Arc<Contexts>,
     /// `None` during a write and after an error.

@@ -68,7 +68,8 @@ const DEPLOY_NOTICED_WITHIN: Duration = Duration::from_secs(5);
 /// Tells for a container of a project whether the health checks of all others of its service fail.
 type DoAllFail = Box<dyn Fn(String, Origin) -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// See the module's docs. One per node with an engine.
+/// The loop that makes the fleet's containers on this engine match the state. One per node with an
+/// engine.
 pub(crate) struct ContainerReconciler {
     core: Arc<Core>,
     front: PartitionRouter,

@@ -38,7 +38,7 @@ impl Message for Copies {
     }
 }
 
-/// See the module's docs. One per node.
+/// Tells the container reconciler when to look, and what it should find. One per node.
 #[derive(Debug, Default)]
 pub(crate) struct ExpectedContainers {
     expected: Mutex<BTreeSet<Origin>>,

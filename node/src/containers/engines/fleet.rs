@@ -39,7 +39,7 @@ impl Delivery {
     }
 }
 
-/// See the module's docs. A handle: cheap to clone.
+/// The client for the engines of all nodes. A handle: cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Engines {
     me: NodeId,

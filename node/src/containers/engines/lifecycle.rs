@@ -35,7 +35,7 @@ const KILLED: i64 = 137;
 const TERMINATED: i64 = 143;
 const LOST: i64 = 255;
 
-/// See the module's docs. One per node.
+/// Starts and stops this host's containers, and runs their hooks. One per node.
 pub(crate) struct Lifecycle {
     pub(crate) core: Arc<Core>,
     pub(crate) router: PartitionRouter,

@@ -36,7 +36,7 @@ const SUSPECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Containers whose usage is requested at a time.
 const CONCURRENT_USAGE_CALLS: usize = 16;
 
-/// See the module's docs. One per node.
+/// Answers the calls that nodes send to this node's engine. One per node.
 pub(crate) struct EngineRpcServer {
     local: Option<LocalEngine>,
     /// Unset while the node starts.

@@ -57,7 +57,7 @@ struct StreamTable {
     next: u64,
 }
 
-/// See the module's docs. One per node.
+/// The open output streams of this engine's containers. One per node.
 pub(super) struct Streams {
     table: Arc<Mutex<StreamTable>>,
 }

@@ -103,7 +103,7 @@ pub(crate) struct LayersParts {
 /// An image on one platform.
 type VariantId = (ImageKey, Platform);
 
-/// See the module's docs. One per node.
+/// Stores image layers on this node, and exchanges them with other nodes. One per node.
 pub(crate) struct Layers {
     parts: LayersParts,
     store: Arc<Contexts>,

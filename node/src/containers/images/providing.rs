@@ -104,7 +104,7 @@ impl Layers {
         Ok(None)
     }
 
-    /// See the module's docs.
+    /// Gets an image onto this host: from its engine, from the fleet, or by a pull or a build.
     pub(super) fn provide<'a>(
         self: &'a Arc<Self>,
         wanted: Wanted,

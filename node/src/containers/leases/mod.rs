@@ -74,7 +74,7 @@ pub(crate) enum LeaseError {
     Session(#[from] SessionError),
 }
 
-/// See the module's docs. One per node.
+/// This node's side of the leases that make automatic failover safe. One per node.
 pub(crate) struct Leases {
     core: Arc<Core>,
     presence: Arc<Presence>,

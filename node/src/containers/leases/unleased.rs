@@ -34,7 +34,7 @@ pub(crate) struct Wanted {
 /// By container.
 type Notes = BTreeMap<String, Wanted>;
 
-/// See the module's docs.
+/// The stored list of containers that this node may start again without a verdict.
 pub(super) struct Unleased {
     disk: Arc<dyn Disk>,
     /// `None`: not read yet.

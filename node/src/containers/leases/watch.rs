@@ -33,7 +33,7 @@ struct Doubt {
     is_fenced: bool,
 }
 
-/// See the module's docs. One per node.
+/// The control leader's loop that doubts and closes the leases of silent nodes. One per node.
 pub(crate) struct LeaseWatch {
     core: Arc<Core>,
     leases: Arc<Leases>,

@@ -15,7 +15,7 @@ struct Worked {
     failure: Option<Reason>,
 }
 
-/// See the module's docs.
+/// Collects the tracing spans of one attempt.
 #[derive(Debug)]
 pub(super) struct AttemptTrace {
     trace: Trace,

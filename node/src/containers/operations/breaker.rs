@@ -17,7 +17,7 @@ const FAILURES_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// See the module's docs. `I`: a moment in time.
+/// Decides whether work may call the engine, or must wait until it is back. `I`: a moment in time.
 #[derive(Debug, Clone)]
 pub(super) struct Breaker<I> {
     failures: u32,

@@ -33,7 +33,7 @@ use crate::fleet::ring::PartitionRouter;
 /// A reply that took longer may be outdated: the work may have been withdrawn since.
 const REPLY_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// See the module's docs.
+/// One attempt to create and start a container.
 pub(super) struct RunAttempt<'a> {
     pub(super) core: &'a Core,
     pub(super) router: &'a PartitionRouter,

@@ -27,7 +27,7 @@ const PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an ended operation may stay beyond its day before a group at rest wakes to delete it.
 const DELETE_DELAY_MS: u64 = 10 * 60_000;
 
-/// See the module's docs. One per node.
+/// The loop in which a group's leader offers open work to nodes. One per node.
 pub(crate) struct Dispatcher {
     core: Arc<Core>,
     replicas: Arc<Replicas>,

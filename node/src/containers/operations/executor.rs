@@ -27,7 +27,7 @@ const IDLE_WAIT: Duration = Duration::from_secs(3_600);
 /// Interval of the progress reports: short enough to watch, long enough to spare the log.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module's docs. One per node.
+/// The loop that claims offered work, and runs its attempts on this node. One per node.
 pub(crate) struct Executor {
     core: Arc<Core>,
     router: PartitionRouter,

@@ -75,7 +75,7 @@ struct State {
     answers: VecDeque<Duration>,
 }
 
-/// See the module's docs. One per node.
+/// The limits on concurrent attempts, one for each kind of work. One per node.
 #[derive(Debug)]
 pub(crate) struct Pools {
     state: Mutex<State>,

@@ -39,7 +39,7 @@ struct State {
     last: u64,
 }
 
-/// See the module's docs. One per node.
+/// The work that this node has just placed, and that no load report shows yet. One per node.
 #[derive(Debug)]
 pub(crate) struct RecentPlacements(Mutex<State>);
 

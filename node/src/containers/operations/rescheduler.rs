@@ -49,7 +49,7 @@ const PASS_INTERVAL: Duration = Duration::from_millis(500);
 const MOVES_MAX: usize = 256;
 const REPAIRS_MAX: usize = 32;
 
-/// See the module's docs. One per node.
+/// The loop in which a group's leader moves work away from nodes that cannot do it. One per node.
 pub(crate) struct Rescheduler {
     core: Arc<Core>,
     replicas: Arc<Replicas>,

@@ -109,7 +109,8 @@ pub(crate) struct HostingParts {
     pub(crate) proxy: longshore_api::config::ProxyConfig,
 }
 
-/// See the module's docs. One per node.
+/// Prepares this host for the containers of projects, and gives its proxy their routes. One per
+/// node.
 pub(crate) struct Hosting {
     parts: HostingParts,
     table: table::Table,

@@ -26,7 +26,7 @@ const RECORD_BYTES_MAX: usize = 64 << 10;
 /// How long an accepted start that has not connected yet keeps other starts out.
 const RIVAL_TIME: Duration = Duration::from_secs(1);
 
-/// See the module's docs.
+/// The starts of this node and of its peers, as this node has recorded them.
 pub(super) struct Register {
     log: Arc<dyn LogStore>,
     me: NodeId,

@@ -20,7 +20,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the verification of a part of a log. The replica may have to catch up first.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// See the module's docs. One per node.
+/// Reads the audit logs of all groups, from whichever node has them. One per node.
 pub(crate) struct AuditClient {
     pub(super) groups: Arc<dyn AuditGroups>,
     pub(super) server: Arc<AuditServer>,

@@ -48,7 +48,7 @@ impl Batch {
     }
 }
 
-/// See the module's docs.
+/// Yields the events of all groups' audit logs in order, also new ones.
 pub(crate) struct Follower {
     client: Arc<AuditClient>,
     start: Start,

@@ -44,7 +44,7 @@ pub(super) type Recording = Result<Option<EventId>, NotRecorded>;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NotRecorded;
 
-/// See the module's docs. One per node.
+/// Puts this node's own events into the audit log. One per node.
 pub(crate) struct AuditReporter {
     log: Arc<dyn EventLog>,
     started: Instant,

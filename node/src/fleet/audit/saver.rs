@@ -32,7 +32,7 @@ const SEARCHES_MAX: usize = 256;
 /// A replica that has not saved a segment for this long has a problem.
 const SAVE_TIME_MS: u64 = 60_000;
 
-/// See the module's docs. One per node.
+/// The loop that copies closed audit segments from the groups' states to disk. One per node.
 pub(crate) struct Saver {
     client: Arc<AuditClient>,
     /// Why this node could not save a segment in the last pass.

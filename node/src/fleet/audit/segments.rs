@@ -35,7 +35,7 @@ const LIMITS: BlobLimits = BlobLimits {
     floor: MinFreeSpace::Bytes(128 << 20),
 };
 
-/// See the module's docs. One per node.
+/// The store of closed audit segments on this node's disk. One per node.
 pub(crate) struct Segments {
     disk: Arc<dyn Disk>,
     /// `None` until there is something to save, or the folder is found.

@@ -22,7 +22,7 @@ const CALLS_MAX: usize = 16;
 /// Most calls that wait for their turn.
 const WAITING_MAX: usize = 1_024;
 
-/// See the module's docs. One per node.
+/// Serves this node's audit logs and segments to other nodes. One per node.
 pub(crate) struct AuditServer {
     pub(super) segments: Arc<Segments>,
     /// For the saver of this node.

@@ -50,7 +50,7 @@ enum Failed {
     Lasting(String),
 }
 
-/// See the module's docs.
+/// Gets the serialised state of a group, from this node or another one.
 pub(crate) struct GroupImageFetcher {
     pub(crate) core: Arc<Core>,
     pub(crate) replicas: Arc<Replicas>,

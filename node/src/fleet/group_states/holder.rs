@@ -35,7 +35,7 @@ struct HolderState {
     taking: Option<NodeId>,
 }
 
-/// See the module's docs. One per node.
+/// Serves the serialised states of this node's replicas to other nodes. One per node.
 #[derive(Default)]
 pub(crate) struct GroupStates {
     /// Unset while the node starts.

@@ -26,7 +26,8 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Clocks that differ by less count as equal. A reply may take as long.
 const CLOCKS_EQUAL_MS: u64 = 500;
 
-/// See the module's docs. A handle: cheap to clone.
+/// Asks nodes for their ended operations and events, and merges the answers. A handle: cheap to
+/// clone.
 pub(crate) struct HistoryClient {
     me: NodeId,
     history: Arc<History>,

@@ -52,7 +52,7 @@ const NOTED_MAX: usize = 10_000;
 /// Called with operations that have ended; after a restart of the node, also with earlier ones.
 pub(crate) type OnEnded = Box<dyn Fn(GroupId, &[Operation]) + Send + Sync>;
 
-/// See the module's docs. One per node.
+/// This node's record of ended operations and of events. One per node.
 pub(crate) struct History {
     keep: Duration,
     open: OpenTables,

@@ -33,7 +33,7 @@ impl InformedNodes {
     }
 }
 
-/// See the module's docs. One per node.
+/// The loop that tells the other nodes this node's load. One per node.
 pub(crate) struct LoadBroadcaster {
     core: Arc<Core>,
     transport: TransportRef,

@@ -26,7 +26,8 @@ fn basis(state: &ControlState) -> Basis {
     (state.membership.all().count(), state.data_keys().count(), state.rotation.stage())
 }
 
-/// See the module's docs. One per node.
+/// The loop that keeps this node's certificate and trusted keys as the fleet has them. One per
+/// node.
 pub(crate) struct TrustKeeper {
     pub(crate) core: Arc<Core>,
     pub(crate) identity: Identity,

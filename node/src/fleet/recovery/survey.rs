@@ -18,7 +18,7 @@ use crate::core::node_store::{NodeStore, StoredRecovery};
 use crate::fleet::ring::Replicas;
 use crate::wire;
 
-/// See the module's docs. One per node.
+/// This node's side of a recovery from a lost majority. One per node.
 pub(crate) struct Surveyor {
     log: Arc<dyn LogStore>,
     snapshots: Arc<dyn Snapshots>,

@@ -30,7 +30,7 @@ const STABLE_CHECKS: u32 = 3;
 /// Log entries that a replica may lag behind and still get leadership.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
-/// See the module's docs. One per node.
+/// The loop that hands over the leadership of groups to even out the load. One per node.
 pub(crate) struct LeaderBalancer {
     core: Arc<Core>,
     replicas: Arc<Replicas>,

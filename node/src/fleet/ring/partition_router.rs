@@ -76,7 +76,7 @@ impl From<GroupError> for PartitionRouterError {
     }
 }
 
-/// See the module's docs. A handle: cheap to clone.
+/// Sends a request to the group that has its partition. A handle: cheap to clone.
 #[derive(Clone)]
 pub(crate) struct PartitionRouter {
     pub(super) core: Arc<Core>,

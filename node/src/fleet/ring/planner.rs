@@ -34,7 +34,8 @@ pub(crate) fn voter_of_two(core: &Core) -> Option<NodeId> {
     candidates.iter().find(|it| voters.contains(&it.replica)).map(|it| it.node)
 }
 
-/// See the module's docs. One per node; it acts only on the control group's leader.
+/// The loop that chooses the next change of the ring. One per node; it acts only on the control
+/// group's leader.
 pub(crate) struct RingPlanner {
     core: Arc<Core>,
     presence: Arc<Presence>,

@@ -44,7 +44,7 @@ const CATCH_UP_POLL_MAX: Duration = Duration::from_millis(250);
 /// Log entries that a learner may lag behind and still get a vote.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 
-/// See the module's docs. One per node.
+/// The loop that adds and removes replicas of the groups that this node leads. One per node.
 pub(crate) struct ReplicaMover {
     core: Arc<Core>,
     replicas: Arc<Replicas>,

@@ -66,7 +66,7 @@ pub(crate) struct ReplicasOptions {
     pub(crate) observer: Option<Arc<dyn Observer>>,
 }
 
-/// See the module's docs. One per node.
+/// This node's open replicas of the ring's groups. One per node.
 pub(crate) struct Replicas {
     core: Arc<Core>,
     options: ReplicasOptions,

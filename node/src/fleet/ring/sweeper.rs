@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long an expired key may take up memory before the group wakes to remove it.
 const SWEEP_DELAY_MS: u64 = 10_000;
 
-/// See the module's docs. One per node.
+/// The loop that removes expired keys. One per node.
 pub(crate) struct Sweeper {
     replicas: Arc<Replicas>,
 }

@@ -64,7 +64,7 @@ impl State {
     }
 }
 
-/// See the module's docs. One per kind.
+/// The items that must be read from the engine again. One per kind.
 #[derive(Debug, Default)]
 pub(super) struct DirtyKeys {
     state: Mutex<State>,

@@ -17,7 +17,7 @@ use super::engine_health::{CHANGE_SUSPECT_AFTER, FIND_SUSPECT_AFTER, LIST_SUSPEC
 use crate::docker::*;
 use crate::telemetry::counters::{EngineCall, LoggedCall};
 
-/// See the module's docs.
+/// Wraps the engine, so that the inventory learns of every change made through it.
 pub(super) struct TrackedEngine {
     engine: Arc<dyn ContainerEngine>,
     inventory: Arc<Inventory>,

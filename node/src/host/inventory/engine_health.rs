@@ -24,7 +24,7 @@ struct State {
     heard_unix_ms: Option<u64>,
 }
 
-/// See the module's docs. One per inventory.
+/// Whether the engine answers at present. One per inventory.
 #[derive(Debug, Default)]
 pub(super) struct EngineHealth {
     state: Mutex<State>,

@@ -64,7 +64,8 @@ pub(crate) struct StaleRows<T> {
     pub(crate) age_ms: u64,
 }
 
-/// See the module's docs. One per node with an engine.
+/// This node's cached listing of its engine's containers, images and volumes. One per node with an
+/// engine.
 pub(crate) struct Inventory {
     engine: Arc<dyn ContainerEngine>,
     store: Arc<Store>,

@@ -33,7 +33,7 @@ struct SharedQuery<T> {
     answer: WeakShared<BoxFuture<'static, Result<Arc<Vec<T>>, EngineQueryError>>>,
 }
 
-/// See the module's docs. One per kind.
+/// Lets concurrent callers share one listing of the engine. One per kind.
 #[derive(Debug)]
 pub(super) struct SharedQueries<T> {
     last: Mutex<Option<SharedQuery<T>>>,

@@ -78,7 +78,7 @@ pub(super) enum EngineRoot {
     At(Vec<PathBuf>),
 }
 
-/// See the module's docs. One per node.
+/// The table of all nodes' latest load reports. One per node.
 pub(crate) struct Loads {
     pub(super) me: NodeId,
     own: Mutex<Own>,

@@ -14,7 +14,7 @@ use crate::ports::{HostProbe, HostSample};
 /// Interval between samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// See the module's docs. One per node.
+/// The loop that measures this host's load. One per node.
 pub(crate) struct Sampler {
     pub(crate) probe: Arc<dyn HostProbe>,
     /// The disk with the node's data.

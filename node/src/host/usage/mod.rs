@@ -36,7 +36,7 @@ const LISTED_BYTES_MAX: usize = 16 << 20;
 /// The requests that the container with this id has answered in the last minute.
 pub(crate) type RequestCount = Box<dyn Fn(&str) -> u32 + Send + Sync>;
 
-/// See the module's docs. One per node with an engine.
+/// Measures the processor time and memory of this host's containers. One per node with an engine.
 pub(crate) struct UsageSampler {
     pub(crate) inventory: Arc<Inventory>,
     /// The names of kept runs, as far as this node has their records.

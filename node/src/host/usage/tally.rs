@@ -46,7 +46,7 @@ struct Entry {
 #[derive(Debug, Default)]
 struct Sums(BTreeMap<String, Entry>);
 
-/// See the module's docs. One per node.
+/// The usage of containers, summed under a limited number of names. One per node.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     /// The last known processor time of each container, by id.

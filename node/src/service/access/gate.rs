@@ -48,7 +48,7 @@ const NEVER_PLAIN: [Permission; 2] = [Permission::Audit, Permission::Access];
 /// The name of clients on the read-only port. No user can have it.
 const ANYBODY: &str = "~anybody";
 
-/// See the module's docs. One per node.
+/// Authenticates the clients of this node, and checks their permissions. One per node.
 pub(crate) struct NodeGate {
     root: Arc<NodeApi>,
     refused: Arc<RefusedLogins>,

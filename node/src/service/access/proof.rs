@@ -7,7 +7,7 @@ use longshore_core::machine::LogTime;
 use longshore_model::access::{Actor, CertificateSerial};
 use longshore_model::control::{AccessControl, CredentialError};
 
-/// See the module's docs. It contains no secret.
+/// What a client has shown to prove who it is. It contains no secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Proof {
     /// The uid of the process at the other end of a unix socket.

@@ -20,7 +20,7 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(60);
 /// How long after a failure it is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// See the module's docs. One per node.
+/// The refused logins that are counted, but not yet in the audit log. One per node.
 pub(crate) struct RefusedLogins {
     core: Arc<Core>,
     waiting: Mutex<Waiting>,

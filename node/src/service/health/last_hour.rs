@@ -24,7 +24,7 @@ const PLOTS: [(&str, &str); 4] = [
     ("Unfinished operations", ""),
 ];
 
-/// See the module's docs. One per node.
+/// The samples of the last hour from which the dashboard draws its plots. One per node.
 pub(crate) struct LastHour {
     core: Arc<Core>,
     replicas: Arc<Replicas>,

@@ -24,7 +24,7 @@ pub(crate) struct LoggedCall {
     pub(crate) has_failed: bool,
 }
 
-/// See the module's docs.
+/// The list of one task's calls to the engine.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CallLog(Arc<Mutex<Vec<LoggedCall>>>);
 

@@ -18,7 +18,7 @@ pub(crate) use labels::{EngineCall, KeyOutcome, KeyVerb, Outcome, Reason};
 
 const ACTIONS: usize = OperationKind::NAMES.len();
 
-/// See the module's docs. One per node.
+/// The counters behind this node's metrics. One per node.
 #[derive(Debug)]
 pub(crate) struct Counters {
     pub(crate) operations: [[Counter; Outcome::NAMES.len()]; ACTIONS],

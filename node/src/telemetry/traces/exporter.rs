@@ -27,7 +27,7 @@ const ASKED_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often a batch is sent.
 const TRIES_MAX: u32 = 5;
 
-/// See the module's docs. One per node with a collector.
+/// The loop that sends finished spans to the trace collector. One per node with a collector.
 pub(crate) struct Exporter {
     pub(crate) tracer: Arc<Tracer>,
     pub(crate) collector: Arc<dyn TraceCollector>,

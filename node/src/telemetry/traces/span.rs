@@ -22,8 +22,8 @@ pub(crate) enum Value {
     Number(i64),
 }
 
-/// See the module's docs. `error`: a fixed word for the kind of failure. Never a text of an engine:
-/// it can have arguments of the user.
+/// One timed step of an operation. `error`: a fixed word for the kind of failure. Never a text of
+/// an engine: it can have arguments of the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) trace: Trace,

@@ -57,7 +57,7 @@ struct Spans {
     bytes: usize,
 }
 
-/// See the module's docs. One per node.
+/// Takes this node's spans, and chooses those to export. One per node.
 #[derive(Debug)]
 pub(crate) struct Tracer {
     fleet: FleetId,

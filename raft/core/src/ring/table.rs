@@ -104,7 +104,7 @@ pub struct LastPlan {
     pub replicas: u32,
 }
 
-/// The ring; see the module's docs.
+/// The ring: which group has each partition, and which nodes have each group's replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Ring {
     pub(super) groups: GroupCount,

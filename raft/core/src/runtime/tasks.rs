@@ -112,7 +112,7 @@ impl State {
     }
 }
 
-/// Decides what the end of a task means for the process; see the module's docs.
+/// Decides what the end of a task means for the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Loop,

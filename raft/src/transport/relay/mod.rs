@@ -78,7 +78,8 @@ struct State {
     removed: BTreeSet<NodeId>,
 }
 
-/// See the module's docs. It is the handler and the gatekeeper of the transport below.
+/// A transport that detours through a third node while a direct link is broken. It is the handler
+/// and the gatekeeper of the transport below.
 pub struct Relay {
     this: Weak<Self>,
     handler: Arc<dyn Handler>,

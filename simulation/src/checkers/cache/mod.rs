@@ -26,7 +26,7 @@ struct Course {
 /// Judges the calls on one key, in the order of their ends. `Ok(false)`: undecided.
 type Rule = fn(&[CacheCall], &Course) -> Result<bool, String>;
 
-/// See the module's docs.
+/// Checks the calls of Redis clients in one namespace.
 struct CacheChecker {
     name: &'static str,
     claim: &'static str,

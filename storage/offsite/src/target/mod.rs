@@ -49,7 +49,8 @@ struct Cache {
     roots: BTreeMap<String, Option<Arc<[PackInfo]>>>,
 }
 
-/// See the module's docs. Clones share the caches and the rate limit, so keep one for each target.
+/// A fleet's handle to one backup target. Clones share the caches and the rate limit, so keep one
+/// for each target.
 ///
 /// Calls repeat requests after passing errors. A dead or stalled server gives an error within 90 s.
 /// Calls that write or delete first check the marker and the clock.

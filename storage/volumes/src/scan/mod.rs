@@ -95,7 +95,7 @@ struct OpenFile {
     has_changed: bool,
 }
 
-/// Makes one point. See the module's docs.
+/// Reads the volumes for one recovery point, in rounds.
 pub struct Scanner {
     pub(crate) limits: Limits,
     packer: Packer,

@@ -153,7 +153,7 @@ pub(super) struct RankedNode<'a> {
 }
 
 impl RankedNode<'_> {
-    /// Orders by burden; see the module's docs.
+    /// Orders by burden, as the top of this file defines it.
     pub(super) fn cmp(&self, other: &Self) -> Ordering {
         let parts = |ranked: &Self| u128::from(2 * (u64::from(ranked.open) + 1) + ranked.penalty);
         let (mine, theirs) = (&self.node, &other.node);
