@@ -115,7 +115,9 @@ pub fn read_logins(file: &[u8]) -> Result<BTreeMap<String, String>, String> {
         .filter(|(_, it)| !it.is_empty() && !it.starts_with('#'));
     let login = |(number, line): (u32, &str)| match line.split_once(':') {
         Some((user, hash)) if is_bcrypt(hash) => Ok((user.to_owned(), hash.to_owned())),
-        _ => Err(format!("line {number} is no user with a bcrypt hash of a cost up to {BCRYPT_COST_MAX}")),
+        _ => Err(format!(
+            "line {number}: expected USER:HASH, with a bcrypt hash of cost {BCRYPT_COST_MAX} or less"
+        )),
     };
     let all: BTreeMap<String, String> = lines.map(login).collect::<Result<_, _>>()?;
     if all.is_empty() { Err("it has no user".to_owned()) } else { Ok(all) }

@@ -129,7 +129,7 @@ fn mistakes_in_names_and_logins_are_named() {
     assert_eq!(["a.home.arpa", "*.a.lan", "a.milan", "a.test.com"].map(is_local), [true, true, false, false]);
     let file = format!("\u{feff}# staff\r\n\r\nada:$2y$05${} \r\n", "a".repeat(53));
     assert_eq!(read_logins(file.as_bytes()).unwrap()["ada"].len(), 60);
-    assert!(read_logins(format!("{file}bob:$apr1$x$y").as_bytes()).unwrap_err().starts_with("line 4 "));
+    assert!(read_logins(format!("{file}bob:$apr1$x$y").as_bytes()).unwrap_err().starts_with("line 4: "));
 }
 
 proptest::proptest! {

@@ -152,5 +152,5 @@ pub(super) const WITHOUT_POINT: &str =
     "to update without a point, set `x-longshore: {update: {point: false}}`, or pass --no-point";
 
 pub(super) fn point_has_failed(why: &str) -> ApiError {
-    conflict(format!("the recovery point before it has failed: {why}"), WITHOUT_POINT)
+    conflict(format!("the update was not started because its backup failed: {why}"), WITHOUT_POINT)
 }

@@ -111,7 +111,7 @@ impl NodeApi {
         match query.event {
             WhatIfEvent::Deploy => return Err(invalid("a deploy has a route of its own")),
             WhatIfEvent::Cut if count > nodes.len().min(2) => {
-                return Err(invalid("a link has two different hosts"));
+                return Err(invalid("`what-if cut` needs two different hosts"));
             }
             WhatIfEvent::Drain => self.check_foreseen_drain(&nodes)?,
             WhatIfEvent::Dies | WhatIfEvent::Cut => {}

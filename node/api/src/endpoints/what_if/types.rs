@@ -158,7 +158,7 @@ pub struct ForecastFinding {
     pub lacks: Option<String>,
     /// The command for the time after the event.
     pub afterwards: Option<String>,
-    /// The question accepts it.
+    /// The request tolerates this finding.
     pub allowed: bool,
 }
 
