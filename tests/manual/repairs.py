@@ -35,6 +35,7 @@ def check_one_file_comes_back(reader):
 
 def check_restore_and_undo(reader):
     shop.write_page(reader, "later")
+    shop.until_idle(reader)
     seen = {"project undo": lambda: shop.serves(reader, "hello"), "--as staging": lambda: shop.serves(reader, "later")}
     reader.follow(f"{BACKUPS}#restore-the-whole-project", before=seen)
     shop.write_page(reader, "hello")
@@ -101,5 +102,5 @@ def check_survivor_of_two_takes_over(reader):
 
 def check_settings_in_the_compose_file(reader):
     reader.write("compose.yaml", pages.block(shop.GETTING_STARTED, "yaml") + pages.block(BACKUPS, "yaml"))
-    reader.enter("longshore project set shop --points every=15m,keep=72h && longshore up")
+    reader.enter("longshore project set shop --points every=15m,keep=72h && longshore up --take-over")
     says(reader.enter("longshore project inspect shop"), "every 5m, kept 2d")
