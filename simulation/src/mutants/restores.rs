@@ -97,7 +97,7 @@ pub(super) const DELETE_ONLY_THE_PRESENT_GENERATION: Mutant = Mutant {
     name: "delete-only-the-present-generation",
     description: "`down --volumes` leaves replaced volumes, on which the next deploy starts",
     class: BugClass::DataLeftBehind,
-    plant: InjectionPoint::Hook(&["node/src/service/projects/parting.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/service/projects/data_deletion.rs"]),
     exposed_by: "A restore, `down --volumes`, and a deploy.",
     profiles: &[Profile::Restores],
 };

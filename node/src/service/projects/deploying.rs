@@ -12,10 +12,10 @@ use longshore_model::projects::Patience;
 use longshore_model::projects::{self as model, *};
 
 use super::builds::{builds_of, is_built_name};
-use super::confining::Deployer;
-use super::data::{DataPlan, share_sources};
-use super::walls;
-use super::{changes, compose, conflict, invalid, neighbours, networks, project_error};
+use super::data_plan::{DataPlan, share_sources};
+use super::deploy_limits::Deployer;
+use super::isolation;
+use super::{changes, compose, conflict, invalid, networks, project_error, shared_networks};
 use crate::core::credentials::keep_sealed;
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::ingress::mark_borrowed;
@@ -100,7 +100,7 @@ impl NodeApi {
         let deployer = self.deployer(&name)?;
         self.commit.iter().try_for_each(|commit| commit.complete(&name, request))?;
         let absolute =
-            request.folders.iter().find(|it| super::data::is_absolute(it)).map(|it| it.local.clone());
+            request.folders.iter().find(|it| super::data_plan::is_absolute(it)).map(|it| it.local.clone());
         if deployer.limits.is_some() {
             if let Some(path) = absolute {
                 let message = format!("`backup: true` for {path:?} needs the permission host");
@@ -212,7 +212,7 @@ impl NodeApi {
         *deployment.patience = self.patience_of(request).await?;
         let mut data = self.plan_data((name, request), known, &mut services).await?;
         let node = self.place_project(&mut deployment, (request, &data), &services, known).await?;
-        let others = neighbours::others(name, &all);
+        let others = shared_networks::others(name, &all);
         let chosen = (&mut deployment, request.on.is_some());
         let mut node = self.join_neighbours(chosen, (&services, known), &others)?.unwrap_or(node);
         let is_free = deployment.home.is_none() && deployment.found.is_empty() && deployer.labels.is_empty();
@@ -240,12 +240,12 @@ impl NodeApi {
                 notes.insert(format!("{service} gets a newer image, {then}"));
             }
         }
-        notes.extend(super::routines::schedule_notes(&services, known));
+        notes.extend(super::jobs_and_hooks::schedule_notes(&services, known));
         notes.extend(self.hub_note(name.as_str(), &services, &all));
         notes.extend(self.compose_notes(request, &services, node).await);
         check_pinned(&services, &must_pin)?;
         let hooks: Vec<model::Service> =
-            services.iter().flat_map(super::routines::with_other_images).collect();
+            services.iter().flat_map(super::jobs_and_hooks::with_other_images).collect();
         check_pinned(&hooks, &self.authorize_services(name, &hooks).await?.1)?;
         if self.commit.is_none() && known.is_some_and(|it| it.daily.automation.git.is_some()) {
             notes.insert(format!(
@@ -304,7 +304,7 @@ impl NodeApi {
 
         let mut notes = Vec::from_iter(notes.chain(of_names).chain(declared.notes));
         if self.core.formats.agreed() >= FormatLevel::V0_17 {
-            let open = walls::still_open(name, &deployment.services, &all);
+            let open = isolation::still_open(name, &deployment.services, &all);
             notes.extend(open.into_iter().map(|(what, remedy)| format!("{what}; {remedy}")));
         }
         notes.extend(of_comeback.into_iter().chain(data.notes).chain(data_notes.iter().cloned()));
@@ -364,9 +364,9 @@ impl NodeApi {
         let mut services = self.read_services(name, request, known).await?;
         self.mark_services(deployer, &mut services, known);
         if self.core.formats.agreed() >= FormatLevel::V0_17 {
-            walls::set(&mut services, request, known)?;
+            isolation::set(&mut services, request, known)?;
         }
-        walls::check_names(name, &services, all)?;
+        isolation::check_names(name, &services, all)?;
         Box::pin(self.check_new_volumes(&services, request, known)).await?;
         if let Some(project) = known {
             self.core.group.with_state(|state| keep_sealed(state, &mut services, project));

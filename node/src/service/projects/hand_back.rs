@@ -6,7 +6,7 @@ use longshore_model::access::Permission;
 use longshore_model::projects::DataKind;
 
 use super::conflict;
-use super::detached::hashed;
+use super::detached_folders::hashed;
 use crate::points::{Failure, Order, Parcel, Plan, Stage};
 use crate::service::NodeApi;
 

@@ -6,10 +6,10 @@ use longshore_api::types::*;
 use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{self as model, *};
 
+use super::data_notes::OnDataNotes;
 use super::deploying::{check_pinned, check_unique};
-use super::left_behind::OnDataNotes;
 use super::secrets::secret_mount;
-use super::{changes, check_settled, chosen, conflict, neighbours, networks, project_error, walls};
+use super::{changes, check_settled, chosen, conflict, isolation, networks, project_error, shared_networks};
 use crate::core::credentials::keep_sealed;
 use crate::service::NodeApi;
 use crate::service::keys::router_error;
@@ -240,10 +240,10 @@ impl NodeApi {
         if deployer.limits.is_some() {
             self.confine_services(name, services, all).await?;
         }
-        walls::check_names(name, services, all)?;
+        isolation::check_names(name, services, all)?;
         check_unique(name, services, all)?;
         model::keep_replicas(Some(project), services);
-        let others = neighbours::others(name, all);
+        let others = shared_networks::others(name, all);
         let pins = services.iter().flat_map(model::Service::pins).collect();
         networks::check_settings(services, Some(info), &others)?;
         networks::choose_orders(services, Some(info), &others);

@@ -263,7 +263,7 @@ impl NodeApi {
             elasticity: Default::default(),
             tar_hook: request.point.clone().map(tar_hook).transpose()?.into(),
             cache: super::caches::settings(request)?.into(),
-            routine: super::routines::read(request)?.into(),
+            routine: super::jobs_and_hooks::read(request)?.into(),
             ties: ties(request)?.into(),
             copies: if request.global {
                 Copies::Global

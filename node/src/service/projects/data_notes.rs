@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use longshore_model::container::{Spot, absolute_path, written_path};
 use longshore_model::projects::{self as model, Deployment, Pin, Project, cache_name};
 
-use super::beginnings::Beginning;
+use super::fresh_volumes::Beginning;
 use crate::service::NodeApi;
 
 /// What a deploy does if it has notes about data.

@@ -6,7 +6,7 @@ use longshore_model::operations::SessionId;
 use longshore_model::projects::{Deployment, SavedProject};
 
 use super::deploying::check_unique;
-use super::{neighbours, networks, project_error, walls};
+use super::{isolation, networks, project_error, shared_networks};
 use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
@@ -25,10 +25,10 @@ impl NodeApi {
 
         let deployment = Deployment { services: services.clone(), ..Deployment::default() };
         deployment.check(name).map_err(|error| project_error(name, error))?;
-        walls::check_names(name, services, &all)?;
+        isolation::check_names(name, services, &all)?;
         check_unique(name, services, &all)
             .map_err(|error| error.hint("change or remove that project, or restore a copy with --as NAME"))?;
-        networks::check_settings(services, present, &neighbours::others(name, &all))?;
+        networks::check_settings(services, present, &shared_networks::others(name, &all))?;
 
         Box::pin(self.claim_names(name, services, &all, is_dry)).await?;
         if !is_dry {

@@ -100,7 +100,7 @@ impl NodeApi {
                 let names = list_names(&Vec::from_iter(conflicts.iter().map(String::as_str)));
                 let message =
                     format!("both you and a container have changed {names} in {}", written_path(&files.path));
-                return Err(conflict(message, super::data::conflict_hint(&self.node_name(node))));
+                return Err(conflict(message, super::data_plan::conflict_hint(&self.node_name(node))));
             }
         }
         if files.dry_run {

@@ -10,8 +10,8 @@ use longshore_model::audit::{EventKind, Subject};
 use longshore_model::operations::PolicyResult;
 use longshore_model::projects::{DailyChange, Overrides, Project, ProjectInfo};
 
-use super::left_behind::OnDataNotes;
-use super::{check_settled, chosen, conflict, routines};
+use super::data_notes::OnDataNotes;
+use super::{check_settled, chosen, conflict, jobs_and_hooks};
 use crate::service::NodeApi;
 
 fn names(project: &Project, choice: &ServiceChoice) -> Result<BTreeSet<String>, ApiError> {
@@ -126,8 +126,10 @@ impl DailyService for NodeApi {
                 "remove that from its `triggers`, and deploy",
             ));
         }
-        let (env, policy) =
-            (routines::variables(&env)?, this.authorize_named(&project, &[service.clone()].into()).await?);
+        let (env, policy) = (
+            jobs_and_hooks::variables(&env)?,
+            this.authorize_named(&project, &[service.clone()].into()).await?,
+        );
         let words = Vec::from_iter(entrypoint.iter().flatten().chain(&command).cloned());
         this.record_entry((EventKind::Exec, Subject::command(&found.container_name, &words))).await?;
         let (is_attached, has_input, has_terminal) = (attach, input, terminal);

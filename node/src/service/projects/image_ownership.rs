@@ -12,8 +12,8 @@ use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, Project};
 
 use super::builds::builds_of;
-use super::confining::Deployer;
 use super::conflict;
+use super::deploy_limits::Deployer;
 use crate::service::NodeApi;
 
 /// Whether a service runs the image that `up --build local` pushes for it.
