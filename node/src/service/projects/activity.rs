@@ -8,15 +8,18 @@ use longshore_model::projects::{self as model, *};
 
 use crate::service::NodeApi;
 
+/// The state of a one-off container in one or two words.
 fn state_of(one_off: &OneOff, info: &ProjectInfo) -> &'static str {
     let is_starting = |launch: Launch| {
         let mut copies = info.one_offs.iter().filter(|run| run.run == launch.run).flat_map(|run| &run.copies);
         copies.all(|copy| matches!(copy.state, CopyState::Starting | CopyState::Down { .. }))
     };
     match one_off.end.as_ref().map(|(outcome, _)| outcome) {
-        None => one_off
-            .launch
-            .map_or("waiting", |launch| if is_starting(launch) { "starting" } else { "running" }),
+        None => match one_off.launch {
+            None => "waiting",
+            Some(launch) if is_starting(launch) => "starting",
+            Some(_) => "running",
+        },
         Some(Outcome::Exited(_)) => "exited",
         Some(Outcome::NotStarted(_)) => "not started",
         Some(Outcome::Unknown) => "unknown",
@@ -27,46 +30,57 @@ fn state_of(one_off: &OneOff, info: &ProjectInfo) -> &'static str {
     }
 }
 
+/// `None`: the service is no job, or the record has no due time for it.
 fn job_view(job: &model::Service, info: &ProjectInfo) -> Option<ScheduledJobView> {
-    let (rules, last_ms) = (job.routine.job.as_ref()?, info.project.daily.one_offs.last_due.get(&job.name)?);
+    let rules = job.routine.job.as_ref()?;
+    let last_due_ms = *info.project.daily.one_offs.last_due.get(&job.name)?;
     Some(ScheduledJobView {
         name: job.name.clone(),
         schedules: rules.schedules.iter().map(Schedule::to_string).collect(),
-        next_at_ms: next_time(&rules.schedules, Runtime::unix_time_ms().max(*last_ms)),
+        // The log refuses a due time that is not later than the last, whatever this clock says.
+        next_at_ms: next_time(&rules.schedules, Runtime::unix_time_ms().max(last_due_ms)),
         manual: !rules.refuses_manual,
         stopped: info.project.is_stopped(job, &info.runs),
     })
 }
 
 impl NodeApi {
+    /// A project's deploys, jobs and one-off runs, and the state of its automatic deploys.
     pub(in crate::service) fn activity_of(&self, info: &ProjectInfo) -> ActivityView {
-        let (project, automation) = (&info.project, &info.project.daily.automation);
-        // An error may quote a line of the repository.
-        let may_read = self
-            .caller
-            .rights
-            .check(Permission::Logs, Target { session: Some(project.name.as_str()), ..Target::default() });
-        let shown = |why: &String| {
-            if may_read.is_ok() { why.clone() } else { "the reason needs the permission `logs`".to_owned() }
-        };
+        let project = &info.project;
+        let automation = &project.daily.automation;
         let is_automatic = automation.git.is_some() || !automation.tags.is_empty();
+        let automation_waits =
+            if is_automatic { project.automation_waits(&Vec::from_iter(&info.runs)) } else { None };
         ActivityView {
             project: project.name.to_string(),
             deploys: project.history().iter().map(|entry| self.deploy_view(entry, project)).collect(),
             rollback_to: project.deploy_before().map(|entry| entry.revision),
             jobs: project.services.iter().filter_map(|job| job_view(job, info)).collect(),
             runs: project.daily.one_offs.all.iter().map(|one_off| self.one_off_view(one_off, info)).collect(),
-            git: automation.git.as_ref().map(|GitSource { repository, by, state, is_asked }| GitSourceView {
-                url: repository.url.clone(),
-                branch: repository.branch.clone(),
-                user: self.user_name(&by.actor),
-                commit: state.commit.clone(),
-                error: state.failure.as_ref().or(state.refusal.as_ref()).map(shown),
-                looking: *is_asked,
-            }),
-            automation_waits: project.automation_waits(&Vec::from_iter(&info.runs)).filter(|_| is_automatic),
+            git: automation.git.as_ref().map(|source| self.git_source_view(source, project)),
+            automation_waits,
             updating: automation.order.is_some(),
             update_failure: automation.update_failure.clone(),
+        }
+    }
+
+    /// The repository that a project follows.
+    fn git_source_view(&self, source: &GitSource, project: &Project) -> GitSourceView {
+        let GitSource { repository, by, state, is_asked } = source;
+        // An error may quote a line of the repository, which not every viewer may read.
+        let target = Target { session: Some(project.name.as_str()), ..Target::default() };
+        let may_read = self.caller.rights.check(Permission::Logs, target).is_ok();
+        let shown = |why: &String| {
+            if may_read { why.clone() } else { "the reason needs the permission `logs`".to_owned() }
+        };
+        GitSourceView {
+            url: repository.url.clone(),
+            branch: repository.branch.clone(),
+            user: self.user_name(&by.actor),
+            commit: state.commit.clone(),
+            error: state.failure.as_ref().or(state.refusal.as_ref()).map(shown),
+            looking: *is_asked,
         }
     }
 
@@ -114,6 +128,12 @@ impl NodeApi {
             Trigger::Due(ms) => ("schedule", Some(ms)),
             Trigger::Hook { .. } => ("pre_start", None),
         };
+        // How many due times the entry stands for. Missed ones share an entry.
+        let times = match outcome {
+            Some(Outcome::Missed(count)) => *count,
+            _ if due_at_ms.is_some() => 1,
+            _ => 0,
+        };
         OneOffView {
             number: one_off.number,
             service: one_off.service.clone(),
@@ -122,11 +142,7 @@ impl NodeApi {
             state: state_of(one_off, info).to_owned(),
             result: outcome.map(Outcome::to_string),
             exit_code: if let Some(Outcome::Exited(code)) = outcome { Some(*code) } else { None },
-            times: if let Some(Outcome::Missed(count)) = outcome {
-                *count
-            } else {
-                due_at_ms.is_some().into()
-            },
+            times,
             node: one_off.launch.map(|launch| self.node_name(launch.node)),
             due_at_ms,
             started_at_ms: one_off.launch.map(|launch| launch.unix_ms),

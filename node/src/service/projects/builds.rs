@@ -1,6 +1,7 @@
 //! Decides which services of a deploy are built, and names their images.
 //!
-//! A host builds an image when it lacks its name. So the name is a hash of all that makes the image.
+//! A host builds an image when it lacks its name. So the name is a hash of all that makes the
+//! image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,31 +11,35 @@ use longshore_core::{NodeId, Runtime};
 use longshore_model::container::{BaseImages, ComposeSetup};
 use longshore_model::image::ImageReference;
 use longshore_model::operations::SessionId;
-use longshore_model::projects::{self as model, HostState, Project};
+use longshore_model::projects::{self as model, Project};
 
 use super::images::LOOKUPS_AT_ONCE;
+use super::placement::first_ready_host;
 use crate::service::NodeApi;
+
+/// The length of a built image's tag, in hexadecimal digits.
+const TAG_DIGITS: usize = 12;
 
 fn hash(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let mut hasher = blake3::Hasher::new();
     for text in texts {
         hasher.update(text.as_ref());
     }
-    hasher.finalize().to_hex()[..12].to_owned()
+    hasher.finalize().to_hex()[..TAG_DIGITS].to_owned()
 }
 
-/// The options and the files of a build.
-fn fingerprint(ServiceBuild { build, content, .. }: &ServiceBuild) -> Vec<u8> {
-    let plain = BuildRequest { context: content.clone(), secrets: Vec::new(), ..build.clone() };
+/// Stands for the options and the files of a build, without its secrets.
+fn fingerprint(build: &ServiceBuild) -> Vec<u8> {
+    let plain = BuildRequest { context: build.content.clone(), secrets: Vec::new(), ..build.build.clone() };
     serde_json::to_vec(&plain).unwrap_or_default()
 }
 
-/// Changes with everything that makes the images of these builds.
+/// A tag that changes with everything that makes the images of these builds.
 fn tag_of<'a>(builds: impl IntoIterator<Item = &'a ServiceBuild>, bases: &BaseImages) -> String {
     hash(builds.into_iter().map(fingerprint).chain([bases.generation.clone().into_bytes()]))
 }
 
-/// The name of the image that the last of `builds` makes.
+/// The name of the image that the last of `builds` makes. Its repository is named after `owner`.
 pub(super) fn built_name<'a>(
     owner: &str,
     builds: impl IntoIterator<Item = &'a ServiceBuild>,
@@ -43,8 +48,9 @@ pub(super) fn built_name<'a>(
     format!("{}:{}", repository(owner), tag_of(builds, bases))
 }
 
+/// Turns the name of a container into a valid repository name.
 fn repository(owner: &str) -> String {
-    let words = owner.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
+    let words = owner.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     Vec::from_iter(words).join("-").to_lowercase()
 }
 
@@ -56,15 +62,18 @@ pub(super) fn is_built_name(
 ) -> bool {
     let name = image.name();
     let Some(name) = name.strip_prefix("docker.io/library/").map(repository) else { return false };
-    services
-        .iter()
-        .map(|it| &*it.name)
-        .chain(["base"])
-        .any(|it| name == repository(&format!("{project}-{it}")))
+    // The builds that only other builds need are named `PROJECT-base`.
+    let mut owners = services.iter().map(|service| service.name.as_str()).chain(["base"]);
+    owners.any(|owner| name == repository(&format!("{project}-{owner}")))
 }
 
+/// The builds that a service needs, and then its own.
 pub(super) fn builds_of(request: &ServiceRequest) -> impl Iterator<Item = &ServiceBuild> + Clone {
     request.earlier_builds.iter().chain(&request.build)
+}
+
+pub(super) fn has_builds(request: &ServiceRequest) -> bool {
+    builds_of(request).next().is_some()
 }
 
 pub(super) fn is_same_build(a: &ServiceBuild, b: &ServiceBuild) -> bool {
@@ -75,159 +84,242 @@ fn makes(build: &ServiceBuild, image: &ImageReference) -> bool {
     build.name.iter().chain(&build.build.tags).any(|name| name.parse().as_ref() == Ok(image))
 }
 
-/// The base images after a deploy that has seen these. `before`: `None` if nothing was built.
-fn next_bases(
+/// The generation of a service's base images. It is part of the built image's tag, so a new one
+/// makes the hosts build again.
+///
+/// `now` has the base images that this deploy has seen. `before` has those of the last deploy, and
+/// is `None` if that built nothing.
+fn next_generation(
     request: &ServiceRequest,
-    mut now: BaseImages,
+    now: &BaseImages,
     before: Option<&BaseImages>,
     unix_ms: u64,
-) -> BaseImages {
-    let is_forced = builds_of(request).any(|it| it.force);
-    let is_known =
-        |base: &String| now.seen.contains_key(base) && before.is_none_or(|it| it.seen.contains_key(base));
-    let is_foreseeable = builds_of(request).all(|it| !it.build.no_cache && it.bases.iter().all(is_known));
-    // Two hosts may have pulled a tag at different times.
-    let has_new_base = before.filter(|it| is_forced || it.node == now.node).is_some_and(|before| {
+) -> String {
+    let is_forced = builds_of(request).any(|build| build.force);
+    let is_watched =
+        |base: &String| now.seen.contains_key(base) && before.is_none_or(|old| old.seen.contains_key(base));
+    // Such a build would give the same image again, so not even `--build` needs to run it.
+    let is_foreseeable =
+        builds_of(request).all(|build| !build.build.no_cache && build.bases.iter().all(is_watched));
+
+    // Two hosts may have pulled a tag at different times, so what another host saw does not count.
+    let comparable = before.filter(|old| is_forced || old.node == now.node);
+    let has_new_base = comparable.is_some_and(|before| {
         now.seen.iter().any(|(name, content)| before.seen.get(name).is_some_and(|old| old != content))
     });
-    now.generation = match before {
-        _ if has_new_base || is_forced && !is_foreseeable => unix_ms.to_string(),
+
+    if has_new_base || (is_forced && !is_foreseeable) {
+        return unix_ms.to_string();
+    }
+    match before {
         Some(before) => before.generation.clone(),
         // A host may still have the image of a project that was removed.
         None => hash(now.seen.values()),
-    };
-    now
+    }
 }
 
 /// The image that a host has under a name.
-struct Local {
+struct LocalImage {
     /// Its digest, or else its id.
     content: String,
+    /// Its name with its digest, if it has one.
     pinned: Option<ImageReference>,
+}
+
+/// Looks up the images that the builds and mounts of one service depend on.
+struct InputSearch<'a> {
+    api: &'a NodeApi,
+    request: &'a ServiceRequest,
+    /// The service at the last deploy.
+    before: Option<&'a model::Service>,
+    /// The host whose engine is asked.
+    node: NodeId,
+    /// The images that were found on that host so far.
+    local_images: Vec<LocalImage>,
+}
+
+impl InputSearch<'_> {
+    /// What each base image of the builds contains at present, and the generation that follows.
+    async fn base_images(&mut self) -> BaseImages {
+        let request = self.request;
+        let before = self.before.map(model::Service::setup);
+        let last_built =
+            before.filter(|setup| setup.builds().next().is_some()).map(|setup| &setup.compose.bases);
+        // Like Compose, a plain deploy of a built service does not look for newer bases.
+        let asks_registry = last_built.is_none() || builds_of(request).any(|build| build.force);
+
+        let mut bases = BTreeSet::new();
+        for build in builds_of(request) {
+            bases.extend(build.bases.iter().map(|base| (base.clone(), build.build.pull)));
+        }
+
+        let mut seen = BTreeMap::new();
+        for (name, always_pulls) in bases {
+            let Ok(image) = name.parse::<ImageReference>() else { continue };
+            let mut content = if always_pulls { None } else { self.content_on_host(&image).await };
+            if content.is_none() && asks_registry {
+                content = self.api.digest_in_registry(&image, self.node).await;
+            }
+            // A forced build that cannot tell whether its base is newer runs, and its pull decides.
+            let must_know = asks_registry && always_pulls;
+            if content.is_none() && !must_know {
+                content = last_built.and_then(|old| old.seen.get(&name).cloned());
+            }
+            if let Some(content) = content {
+                seen.insert(name, content);
+            }
+        }
+
+        let mut now = BaseImages { seen, node: Some(self.node), generation: String::new() };
+        now.generation = next_generation(request, &now, last_built, Runtime::unix_time_ms());
+        now
+    }
+
+    /// For each image that the service mounts, a text that changes with its content.
+    async fn mounted_images(&mut self, bases: &BaseImages) -> BTreeMap<String, String> {
+        let request = self.request;
+        let mut mounted = BTreeMap::new();
+        for name in &request.mounted_images {
+            let Ok(image) = name.parse::<ImageReference>() else { continue };
+            let earlier = self.before.and_then(|old| old.setup().compose.mounted_images.get(name));
+            let content = if request.earlier_builds.iter().any(|build| makes(build, &image)) {
+                tag_of(&request.earlier_builds, bases)
+            } else if let Some(content) = self.content_on_host(&image).await {
+                content
+            } else if let Some(content) = earlier {
+                content.clone()
+            } else {
+                self.api.digest_in_registry(&image, self.node).await.unwrap_or_default()
+            };
+            mounted.insert(name.clone(), content);
+        }
+        mounted
+    }
+
+    /// The digest or id of the host's image with this name. Also notes it in `local_images`.
+    async fn content_on_host(&mut self, image: &ImageReference) -> Option<String> {
+        let local = self.api.local_image(image, self.node).await?;
+        let content = local.content.clone();
+        self.local_images.push(local);
+        Some(content)
+    }
+
+    /// Whether the host has one of the found images, and no registry does.
+    async fn needs_local_image(&self) -> bool {
+        for local in &self.local_images {
+            if !self.api.is_in_registry(local, self.node).await {
+                return true;
+            }
+        }
+        false
+    }
 }
 
 impl NodeApi {
     /// Removes the builds of images that are pulled instead. Returns, for each service, the images
-    /// that its builds and mounts depend on.
+    /// that its builds and mounts depend on. `on` is the host that the user has named.
     pub(super) async fn choose_builds(
         &self,
         requests: &mut [ServiceRequest],
         on: Option<&str>,
         known: Option<&Project>,
     ) -> Vec<ComposeSetup> {
-        let (hosts, home) = (self.work.projects.hosts(), known.and_then(|it| it.home));
-        let likely =
-            [on.and_then(|node| self.resolve(node).ok()), home, Some(self.core.me)].into_iter().flatten();
-        let node =
-            likely.chain(hosts.states.keys().copied()).find(|node| hosts.state(*node) == HostState::Ready);
-        let node = node.unwrap_or(self.core.me);
+        // The project is not placed yet, so its most likely host looks up the images.
+        let me = self.core.me;
+        let hosts = self.work.projects.hosts();
+        let chosen = on.and_then(|node| self.resolve(node).ok());
+        let home = known.and_then(|project| project.home);
+        let node = first_ready_host(&hosts, &[chosen, home, Some(me)]).unwrap_or(me);
+
         let before = |request: &ServiceRequest| known?.service(&request.name);
-        let choices: Vec<_> = requests.iter().map(|it| self.is_pulled(it, before(it), node)).collect();
+        let choices: Vec<_> =
+            requests.iter().map(|request| self.is_pulled(request, before(request), node)).collect();
         let are_pulled: Vec<bool> = stream::iter(choices).buffered(LOOKUPS_AT_ONCE).collect().await;
-        let pulled =
-            requests.iter_mut().zip(are_pulled).filter_map(|(it, is_pulled)| it.build.take_if(|_| is_pulled));
-        let pulled: Vec<ServiceBuild> = pulled.collect();
-        for request in requests.iter_mut() {
-            request.earlier_builds.retain(|build| !pulled.iter().any(|other| is_same_build(build, other)));
+
+        let mut needless: Vec<ServiceBuild> = Vec::new();
+        for (request, is_pulled) in requests.iter_mut().zip(are_pulled) {
+            if is_pulled {
+                needless.extend(request.build.take());
+            }
         }
-        let inputs: Vec<_> =
-            requests.iter().map(|it| self.inputs_of(it, before(it), node, home.is_none())).collect();
+        // Other services that need such an image get the pulled one too.
+        for request in requests.iter_mut() {
+            request.earlier_builds.retain(|build| !needless.iter().any(|other| is_same_build(build, other)));
+        }
+
+        let inputs: Vec<_> = requests.iter().map(|request| self.inputs_of(request, known, node)).collect();
         stream::iter(inputs).buffered(LOOKUPS_AT_ONCE).collect().await
     }
 
-    /// Compose builds only an image that the host lacks and cannot pull.
+    /// Whether a service with both `build` and `image` gets the registry's image. Compose builds
+    /// only an image that the host lacks and cannot pull.
     async fn is_pulled(
         &self,
         request: &ServiceRequest,
         before: Option<&model::Service>,
         node: NodeId,
     ) -> bool {
-        let may_pull = request.build.as_ref().is_some_and(|it| it.pull_first);
-        let Some(tag) = request.container.image.parse::<ImageReference>().ok().filter(|_| may_pull) else {
+        if !request.build.as_ref().is_some_and(|build| build.pull_first) {
             return false;
-        };
-        let is_always = request.container.options.get("pull").is_some_and(|policy| *policy == ["always"]);
-        match before.map(|it| (&it.setup().build, it.container.unpinned().image)) {
-            Some((None, image)) if image == tag => return true,
-            Some((Some(build), _)) if !is_always && build.tags.contains(&tag) => return false,
-            _ => {}
         }
-        match self.local(&tag, node).await.filter(|_| !is_always) {
-            Some(local) => self.is_in_registry(&local, node).await,
-            None => self.in_registry(&tag, node).await.is_some(),
+        let Ok(tag) = request.container.image.parse::<ImageReference>() else { return false };
+        let always_pulls = request.container.options.get("pull").is_some_and(|policy| *policy == ["always"]);
+
+        // The choice of the last deploy stays, whatever the hosts have today.
+        if let Some(before) = before {
+            match &before.setup().build {
+                None if before.container.unpinned().image == tag => return true,
+                Some(build) if !always_pulls && build.tags.contains(&tag) => return false,
+                _ => {}
+            }
+        }
+
+        match self.local_image(&tag, node).await {
+            Some(local) if !always_pulls => self.is_in_registry(&local, node).await,
+            _ => self.digest_in_registry(&tag, node).await.is_some(),
         }
     }
 
-    async fn local(&self, image: &ImageReference, node: NodeId) -> Option<Local> {
-        let found = self.work.projects.resolve(node, image.clone(), false).await;
+    async fn local_image(&self, image: &ImageReference, node: NodeId) -> Option<LocalImage> {
+        let found = self.resolve_on_host(node, image.clone()).await;
         let pinned = found.digest.as_ref().ok().and_then(|digest| image.with_digest(digest).ok());
-        Some(Local { content: found.digest.ok().or(found.local_id)?, pinned })
+        Some(LocalImage { content: found.digest.ok().or(found.local_id)?, pinned })
     }
 
-    /// The digest. The policy has not seen these images yet, so it is asked here.
-    async fn in_registry(&self, image: &ImageReference, node: NodeId) -> Option<String> {
+    /// The digest that a registry has for an image, asked through the engine of `node`.
+    async fn digest_in_registry(&self, image: &ImageReference, node: NodeId) -> Option<String> {
+        // The policy has not seen these images yet, and may forbid their registry.
         if image.is_id() || self.core.blocks(image).is_some() {
             return None;
         }
-        self.work.projects.resolve(node, image.clone(), true).await.digest.ok()
+        self.resolve_in_registry(node, image.clone()).await.digest.ok()
     }
 
-    /// With containerd's store, an image that was built on the host has a digest too.
-    async fn is_in_registry(&self, local: &Local, node: NodeId) -> bool {
+    /// Whether a registry has the host's image. A digest alone does not show that: with
+    /// containerd's store, an image that was built on the host has one too.
+    async fn is_in_registry(&self, local: &LocalImage, node: NodeId) -> bool {
         let Some(pinned) = &local.pinned else { return false };
-        self.in_registry(pinned, node).await.is_some()
+        self.digest_in_registry(pinned, node).await.is_some()
     }
 
-    /// `is_unplaced`: the project has no host yet.
+    /// The base images and mounted images of a service, as the engine of `node` sees them.
     async fn inputs_of(
         &self,
         request: &ServiceRequest,
-        before: Option<&model::Service>,
+        known: Option<&Project>,
         node: NodeId,
-        is_unplaced: bool,
     ) -> ComposeSetup {
-        let (mut setup, before) = (ComposeSetup::default(), before.map(model::Service::setup));
-        let built = before.filter(|it| it.builds().next().is_some()).map(|it| &it.compose.bases);
-        let asks_registry = built.is_none() || builds_of(request).any(|it| it.force);
-        let mut bases = BTreeSet::new();
-        for build in builds_of(request) {
-            bases.extend(build.bases.iter().map(|base| (base.clone(), build.build.pull)));
+        let before = known.and_then(|project| project.service(&request.name));
+        let mut search = InputSearch { api: self, request, before, node, local_images: Vec::new() };
+
+        let mut setup = ComposeSetup::default();
+        if has_builds(request) {
+            setup.bases = search.base_images().await;
         }
-        let (mut seen, mut locals) = (BTreeMap::new(), Vec::new());
-        for (name, pulls) in bases {
-            let Ok(image) = name.parse() else { continue };
-            let local = if pulls { None } else { self.local(&image, node).await };
-            let content = match &local {
-                None if asks_registry => self.in_registry(&image, node).await,
-                local => local.as_ref().map(|it| it.content.clone()),
-            };
-            // A forced build that cannot tell whether its base is newer runs, and its pull decides.
-            let earlier =
-                built.filter(|_| !(asks_registry && pulls)).and_then(|it| it.seen.get(&name).cloned());
-            seen.extend(content.or(earlier).map(|content| (name, content)));
-            locals.extend(local);
-        }
-        if builds_of(request).next().is_some() {
-            let now = BaseImages { seen, node: Some(node), generation: String::new() };
-            setup.bases = next_bases(request, now, built, Runtime::unix_time_ms());
-        }
-        for name in &request.mounted_images {
-            let Ok(image) = name.parse() else { continue };
-            let content = if request.earlier_builds.iter().any(|build| makes(build, &image)) {
-                Some(tag_of(&request.earlier_builds, &setup.bases))
-            } else if let Some(local) = self.local(&image, node).await {
-                let content = local.content.clone();
-                locals.push(local);
-                Some(content)
-            } else if let Some(known) = before.and_then(|it| it.compose.mounted_images.get(name)) {
-                Some(known.clone())
-            } else {
-                self.in_registry(&image, node).await
-            };
-            setup.mounted_images.insert(name.clone(), content.unwrap_or_default());
-        }
-        for local in locals.into_iter().filter(|_| is_unplaced) {
-            setup.needs_local_image = setup.needs_local_image || !self.is_in_registry(&local, node).await;
+        setup.mounted_images = search.mounted_images(&setup.bases).await;
+        // An image that only this host has decides where a project starts, but moves none.
+        if known.is_none_or(|project| project.home.is_none()) {
+            setup.needs_local_image = search.needs_local_image().await;
         }
         setup
     }

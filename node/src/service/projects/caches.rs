@@ -1,4 +1,5 @@
-//! The services in whose place a whole namespace answers: their checks, and their namespaces.
+//! Services with `x-longshore: {cache: ...}`. They get no Redis container: a namespace of the
+//! fleet's own cache answers in their place. This module checks them, and reserves the namespaces.
 
 use longshore_api::service::EngineService;
 use longshore_api::types::*;
@@ -7,13 +8,14 @@ use longshore_model::messages::api::about_service;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{self as model, Deployment, Project, cache_name};
 
-use super::changes::{blindness, names_other};
+use super::changes::{names_other, why_no_remote_names};
 use super::{conflict, invalid};
 use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 
 const WAY_OUT: &str = "remove `cache` to run a Redis container";
 
+/// The settings of the namespace for a service. `None`: the service is no cache.
 pub(super) fn settings(request: &ServiceRequest) -> Result<Option<WholeSettings>, ApiError> {
     let Some(ServiceCache { max_bytes, policy, .. }) = &request.cache else { return Ok(None) };
     let has_containers =
@@ -23,23 +25,30 @@ pub(super) fn settings(request: &ServiceRequest) -> Result<Option<WholeSettings>
     if has_containers || is_public {
         return Err(invalid("a cache has no replicas, jobs, published ports, routes or `allow`"));
     }
+
     let usual = WholeSettings::default();
     let settings = WholeSettings { bytes_max: max_bytes.unwrap_or(usual.bytes_max), ..usual };
-    let unknown =
-        || invalid("command: Redis has no such --maxmemory-policy").hint("write one such as allkeys-lru");
-    policy.as_ref().map_or(Some(settings), |it| settings.with_policy(it)).ok_or_else(unknown).map(Some)
+    let Some(policy) = policy else { return Ok(Some(settings)) };
+    match settings.with_policy(policy) {
+        Some(settings) => Ok(Some(settings)),
+        None => {
+            Err(invalid("command: Redis has no such --maxmemory-policy")
+                .hint("write one such as allkeys-lru"))
+        }
+    }
 }
 
 /// Refuses a service that names a cache, and could not reach it.
 fn check_clients(cache: &model::Service, all: &[model::Service]) -> Result<(), ApiError> {
-    for client in all.iter().filter(|it| it.cache.is_none() && names_other(it, cache)) {
-        let is_near = client.networks().any(|own| cache.networks().any(|it| it == own));
-        let why = match (client.container.network.as_deref(), blindness(client)) {
-            (Some("host"), _) => {
-                "network_mode: on the host's network, nothing tells it from other programs".to_owned()
-            }
-            (_, Some(why)) if is_near => format!("it {why}"),
-            _ => continue,
+    for client in all.iter().filter(|service| service.cache.is_none() && names_other(service, cache)) {
+        let shares_network = client.networks().any(|own| cache.networks().any(|other| other == own));
+        let why = if client.container.network.as_deref() == Some("host") {
+            "network_mode: on the host's network, nothing tells it from other programs".to_owned()
+        } else if shares_network && let Some(why) = why_no_remote_names(client) {
+            // No container has the cache's name, so only the proxy can resolve it.
+            format!("it {why}")
+        } else {
+            continue;
         };
         let message =
             about_service(&client.name, format!("{why}, so it cannot reach the cache {}", cache.name));
@@ -48,85 +57,102 @@ fn check_clients(cache: &model::Service, all: &[model::Service]) -> Result<(), A
     Ok(())
 }
 
+/// The namespaces that the caches among `services` need.
 fn reservations(project: &SessionId, services: &[model::Service]) -> Vec<Reservation> {
-    let reservation = |it: &model::Service| Reservation {
-        name: cache_name(project.as_str(), &it.name),
+    let reservation = |service: &model::Service| Reservation {
+        name: cache_name(project.as_str(), &service.name),
         project: Some(project.to_string()),
-        settings: *it.cache,
+        settings: *service.cache,
     };
-    services.iter().filter(|it| it.cache.is_some()).map(reservation).collect()
+    services.iter().filter(|service| service.cache.is_some()).map(reservation).collect()
 }
 
 impl NodeApi {
-    /// Returns notes for the user.
+    /// Checks that the caches of a deploy can be reached and reserved, and that no Redis data is
+    /// left behind unasked. Returns notes for the user.
     pub(super) async fn check_caches(
         &self,
-        (name, request): (&SessionId, &DeployRequest),
+        name: &SessionId,
+        request: &DeployRequest,
         new: &Deployment,
         known: Option<&Project>,
     ) -> Result<Vec<String>, ApiError> {
         let mut notes = Vec::new();
-        for cache in new.services.iter().filter(|it| it.cache.is_some()) {
-            let (service, before) = (&cache.name, known.and_then(|it| it.service(&cache.name)));
+        for cache in new.services.iter().filter(|service| service.cache.is_some()) {
+            let service = &cache.name;
             check_clients(cache, &new.services)?;
             if self.work.projects.hosting().is_rootless().await {
-                return Err(invalid(about_service(
-                    service,
-                    "containers of rootless Docker cannot reach a cache",
-                ))
-                .hint(WAY_OUT));
+                let message = about_service(service, "containers of rootless Docker cannot reach a cache");
+                return Err(invalid(message).hint(WAY_OUT));
             }
-            let asked =
-                request.services.iter().find(|it| it.name == *service).and_then(|it| it.cache.as_ref());
-            let Some(asked) = asked.filter(|_| before.is_none_or(|it| it.cache.is_none())) else { continue };
-            // After `down`, the namespace is newer than any volume.
-            let returns = before.is_none()
+
+            // The rest is only for a service that becomes a cache with this deploy.
+            let before = known.and_then(|project| project.service(service));
+            if before.is_some_and(|old| old.cache.is_some()) {
+                continue;
+            }
+            let asked = request.services.iter().find(|asked| asked.name == *service);
+            let Some(asked) = asked.and_then(|asked| asked.cache.as_ref()) else { continue };
+
+            // A namespace that has outlived `down` has newer keys than any volume.
+            let has_namespace = before.is_none()
                 && self.work.cache.wholes.record(&cache_name(name.as_str(), service)).is_some();
             if !asked.start_empty
-                && !returns
-                && let Some(data) = self.former_data(asked, known.zip(before), new).await?
+                && !has_namespace
+                && let Some(data) = self.former_data(service, asked, known, new).await?
             {
-                let message = about_service(
-                    service,
-                    format!("x-longshore: the cache would start without the data in {data}"),
-                );
                 return Err(conflict(
-                    message,
+                    about_service(
+                        service,
+                        format!("x-longshore: the cache would start without the data in {data}"),
+                    ),
                     format!("accept that with `cache: {{start_empty: true}}`, or {WAY_OUT}"),
                 ));
             }
-            let is_single = self
-                .router
-                .groups()
-                .is_ok_and(|all| all.groups().any(|it| self.router.members(it).len() < 3));
-            notes.extend(is_single.then(|| {
-                format!(
+            if self.lacks_redundancy() {
+                notes.push(format!(
                     "the cache {service} is on one host's disk; with three hosts, it survives the loss of any"
-                )
-            }));
+                ));
+            }
         }
-        self.check_reservations(reservations(name, &new.services)).await.map(|()| notes)
+        self.check_reservations(reservations(name, &new.services)).await?;
+        Ok(notes)
     }
 
-    /// Where the service's Redis has kept data, in words.
+    /// Whether some Raft group has too few replicas to survive the loss of one.
+    fn lacks_redundancy(&self) -> bool {
+        const REDUNDANT_REPLICAS: usize = 3;
+        let Ok(ring) = self.router.groups() else { return false };
+        ring.groups().any(|group| self.router.members(group).len() < REDUNDANT_REPLICAS)
+    }
+
+    /// Where the Redis container of `service` has kept data, in words.
     async fn former_data(
         &self,
+        service: &str,
         asked: &ServiceCache,
-        before: Option<(&Project, &model::Service)>,
+        known: Option<&Project>,
         new: &Deployment,
     ) -> Result<Option<String>, ApiError> {
-        let own = before
-            .and_then(|(project, service)| project.data_of(service).pop())
-            .map(|(pin, _)| format!("the {pin}"));
-        let folder = asked.folders.first().map(|path| format!("the folder {path}"));
-        let found = own.or(folder).or(new.take_over.map(|_| "Compose's container".to_owned()));
-        if found.is_some() || asked.volumes.is_empty() {
-            return Ok(found);
+        if let Some(project) = known
+            && let Some(before) = project.service(service)
+            && let Some((pin, _)) = project.data_of(before).pop()
+        {
+            return Ok(Some(format!("the {pin}")));
         }
-        let mut volumes = self.list_volumes(EngineQuery::default()).await?.volumes.into_iter();
-        Ok(volumes
-            .find(|it| asked.volumes.contains(&it.name))
-            .map(|it| format!("the volume {} on {}", it.name, it.node)))
+        if let Some(path) = asked.folders.first() {
+            return Ok(Some(format!("the folder {path}")));
+        }
+        if new.take_over.is_some() {
+            return Ok(Some("Compose's container".to_owned()));
+        }
+        if asked.volumes.is_empty() {
+            return Ok(None);
+        }
+
+        let volumes = self.list_volumes(EngineQuery::default()).await?.volumes;
+        let existing = volumes.iter().find(|volume| asked.volumes.contains(&volume.name));
+        Ok(existing.map(|volume| format!("the volume {} on {}", volume.name, volume.node)))
     }
 
     /// Gives each cache its namespace, with the settings of these services.
@@ -146,11 +172,12 @@ impl NodeApi {
         let project = self.work.cache.wholes.record(namespace)?.project?;
         let mut services = self.work.projects.hosting().caches_of(&project).into_keys();
         services
-            .find(|it| cache_name(&project, it) == namespace)
+            .find(|service| cache_name(&project, service) == namespace)
             .map(|service| format!("{project}/{service}"))
     }
 
-    /// The projects whose containers have sent this node a command that it does not have.
+    /// One problem for each cache to which containers have sent, through this node, a Redis command
+    /// that the fleet does not implement.
     pub(super) fn cache_problems(&self) -> Vec<Problem> {
         let problem = |(namespace, command): (String, &str)| {
             let service = self.service_of_cache(&namespace)?;

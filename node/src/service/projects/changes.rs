@@ -1,65 +1,71 @@
 //! Completes the services of a deploy, and tells how they differ from those that run. Pure.
 
+use std::collections::BTreeSet;
+
 use longshore_api::types::{ServiceChange, ServiceChangeView};
 use longshore_model::container::{ContainerSpec, ServiceSetup};
 use longshore_model::projects::{Copies, ProjectInfo, Service};
+
+/// The first service that `service` depends on, and that is not among `placed`.
+fn unmet_dependency<'a>(service: &'a Service, placed: &[Service]) -> Option<&'a String> {
+    let mut needed = service.needs.iter().map(|(name, _)| name);
+    needed.find(|name| placed.iter().all(|other| other.name != **name))
+}
 
 /// Sorts services so that each comes after those that it needs, and otherwise by name.
 ///
 /// # Errors
 /// A sentence about a missing service, or a cycle.
-pub(super) fn in_order(mut left: Vec<Service>) -> Result<Vec<Service>, String> {
+pub(super) fn in_dependency_order(mut left: Vec<Service>) -> Result<Vec<Service>, String> {
     left.sort_by(|a, b| a.name.cmp(&b.name));
     let mut sorted: Vec<Service> = Vec::new();
     while let Some(first) = left.first() {
-        let lacks = |it: &Service| {
-            it.needs
-                .iter()
-                .map(|(name, _)| name)
-                .find(|name| sorted.iter().all(|it| it.name != **name))
-                .cloned()
+        let Some(next) = left.iter().position(|service| unmet_dependency(service, &sorted).is_none()) else {
+            let needed = unmet_dependency(first, &sorted).cloned().unwrap_or_default();
+            return Err(format!(
+                "service {} depends on {needed}, which is missing or in a cycle",
+                first.name
+            ));
         };
-        match left.iter().position(|service| lacks(service).is_none()) {
-            Some(at) => sorted.push(left.remove(at)),
-            None => {
-                let needed = lacks(first).unwrap_or_default();
-                return Err(format!(
-                    "service {} depends on {needed}, which is missing or in a cycle",
-                    first.name
-                ));
-            }
-        }
+        sorted.push(left.remove(next));
     }
     Ok(sorted)
 }
 
-/// Why a service cannot find those on other hosts, as the rest of a sentence.
-pub(super) fn blindness(service: &Service) -> Option<&'static str> {
+/// Why a service cannot resolve the names of services on other hosts, as the rest of a sentence.
+/// For those names, Docker must pass its queries on to the fleet's proxy.
+pub(super) fn why_no_remote_names(service: &Service) -> Option<&'static str> {
+    if service.cache.is_some() {
+        return None;
+    }
     let options = &service.container.more.options;
-    // With `ndots`, Docker passes on no name without a dot.
-    let has_ndots = options.get("dns-option").into_iter().flatten().any(|it| it.starts_with("ndots:"));
-    let reasons = [
-        (service.setup().networks.iter().all(|it| it.network.is_internal), "has only internal networks"),
-        (options.contains_key("dns"), "has name servers of its own in `dns`"),
-        (has_ndots, "has `ndots` in `dns_opt`"),
-    ];
-    reasons.into_iter().find(|(holds, _)| *holds && service.cache.is_none()).map(|(_, why)| why)
+    if service.setup().networks.iter().all(|attachment| attachment.network.is_internal) {
+        Some("has only internal networks")
+    } else if options.contains_key("dns") {
+        Some("has name servers of its own in `dns`")
+    } else if options.get("dns-option").into_iter().flatten().any(|option| option.starts_with("ndots:")) {
+        // With `ndots`, Docker passes on no name without a dot.
+        Some("has `ndots` in `dns_opt`")
+    } else {
+        None
+    }
 }
 
 /// The texts of a service that may contain the name of another one.
 fn texts(service: &Service) -> impl Iterator<Item = &String> {
     let ContainerSpec { env, command, entrypoint, .. } = &service.container;
-    env.iter().map(|it| &it.value).chain(command).chain(entrypoint.iter().flatten())
+    env.iter().map(|variable| &variable.value).chain(command).chain(entrypoint.iter().flatten())
 }
 
 fn aliases(service: &Service) -> impl Iterator<Item = &String> {
-    service.setup().networks.iter().flat_map(|it| &it.aliases)
+    service.setup().networks.iter().flat_map(|attachment| &attachment.aliases)
 }
 
 fn depends_on(service: &Service, other: &Service) -> bool {
     service.needs.iter().any(|(name, _)| *name == other.name)
 }
 
+/// The words in the variables and the command of a service that could be host names.
 pub(super) fn words(service: &Service) -> impl Iterator<Item = &str> {
     texts(service).flat_map(|text| text.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)))
 }
@@ -67,8 +73,10 @@ pub(super) fn words(service: &Service) -> impl Iterator<Item = &str> {
 /// Compose's name for one of several containers of `other`, such as `shop-web-2`, if a variable or
 /// the command of a service has one.
 pub(super) fn numbered_name<'a>(service: &'a Service, other: &Service) -> Option<&'a str> {
-    let prefix =
-        other.setup().compose.name_prefix.as_deref().filter(|_| other.copies != Copies::Replicas(1))?;
+    if other.copies == Copies::Replicas(1) {
+        return None;
+    }
+    let prefix = other.setup().compose.name_prefix.as_deref()?;
     words(service).find(|word| word.strip_prefix(prefix).is_some_and(|number| number.parse::<u32>().is_ok()))
 }
 
@@ -77,85 +85,136 @@ pub(super) fn names_other(service: &Service, other: &Service) -> bool {
     depends_on(service, other) || words(service).any(|word| aliases(other).any(|alias| alias == word))
 }
 
-/// Whether a service may address one on another host. Only then its queries go through the proxy,
-/// which a firewall may forbid.
-fn needs_names(service: &Service, all: &[Service]) -> bool {
+/// Whether a service may address one on another host, or a cache. Only then do its DNS queries go
+/// through the proxy, which a firewall may forbid.
+fn needs_proxy_for_names(service: &Service, all: &[Service]) -> bool {
     let ServiceSetup { networks, files, .. } = service.setup();
-    let mentions = |name: &str| texts(service).any(|text| text.replace("docker.internal", "").contains(name));
-    let may_use = |other: &Service| {
-        !files.is_empty() || depends_on(service, other) || aliases(other).any(|it| mentions(it))
-    };
-    let is_far = service.is_spread(all) || all.iter().filter(|other| other.is_spread(all)).any(may_use);
-    let has_cache = all.iter().filter(|it| it.cache.is_some()).any(may_use);
-    let can_ask = networks.iter().any(|it| !it.network.is_internal)
+    let can_ask_proxy = networks.iter().any(|attachment| !attachment.network.is_internal)
         && !service.container.more.options.contains_key("dns");
-    can_ask && (all.len() > 1 && is_far || has_cache || mentions(".internal"))
+    if !can_ask_proxy {
+        return false;
+    }
+
+    // Docker's own names, such as `host.docker.internal`, are none of the fleet.
+    let mentions = |name: &str| texts(service).any(|text| text.replace("docker.internal", "").contains(name));
+    // A mounted file may contain any name.
+    let may_use = |other: &Service| {
+        !files.is_empty() || depends_on(service, other) || aliases(other).any(|alias| mentions(alias))
+    };
+    let may_be_apart = service.is_spread(all) || all.iter().filter(|other| other.is_spread(all)).any(may_use);
+    let uses_cache = all.iter().filter(|other| other.cache.is_some()).any(may_use);
+    (all.len() > 1 && may_be_apart) || uses_cache || mentions(".internal")
 }
 
+/// Decides for each service whether the fleet's proxy is its name server.
 pub(super) fn choose_name_servers(services: &mut [Service]) {
-    let needs: Vec<bool> = services.iter().map(|service| needs_names(service, services)).collect();
-    for (service, uses_names) in services.iter_mut().zip(needs) {
-        service.container.service.iter_mut().for_each(|setup| setup.uses_names = uses_names);
+    let choices: Vec<bool> =
+        services.iter().map(|service| needs_proxy_for_names(service, services)).collect();
+    for (service, uses_names) in services.iter_mut().zip(choices) {
+        if let Some(setup) = &mut service.container.service {
+            setup.uses_names = uses_names;
+        }
     }
 }
 
-fn copies(service: &Service) -> String {
+fn copies_in_words(service: &Service) -> String {
     match service.copies {
         Copies::Replicas(count) => count.to_string(),
         Copies::Global => "global".to_owned(),
     }
 }
 
+/// How the image of a service changes, in words. `None`: it stays.
 fn image_change(old: &ContainerSpec, new: &Service) -> Option<String> {
-    let (before, after) = (old.unpinned().image, new.container.unpinned().image);
-    let is_same = old.image == new.container.image && old.service.as_ref()?.image_id == new.setup().image_id;
-    match new.setup().build {
-        _ if is_same => None,
-        Some(_) => Some("build".to_owned()),
-        None if before == after => Some(format!("newer image of {}", after.familiar())),
-        None => Some(format!("image {} -> {}", before.familiar(), after.familiar())),
+    if old.image == new.container.image && old.service.as_ref()?.image_id == new.setup().image_id {
+        return None;
     }
+    let old_tag = old.unpinned().image;
+    let new_tag = new.container.unpinned().image;
+    Some(if new.setup().build.is_some() {
+        "build".to_owned()
+    } else if old_tag == new_tag {
+        format!("newer image of {}", new_tag.familiar())
+    } else {
+        format!("image {} -> {}", old_tag.familiar(), new_tag.familiar())
+    })
 }
 
-/// What differs between two containers, in words.
-fn differences(old: &ContainerSpec, new: &Service) -> Vec<String> {
-    let (Some(a), b, container) = (old.service.as_deref(), new.setup(), &new.container) else {
-        return Vec::new();
-    };
-    let variables =
-        old.env.iter().chain(&container.env).filter(|it| old.env.contains(it) != container.env.contains(it));
-    let variables: std::collections::BTreeSet<String> =
-        variables.map(|it| format!("variable {}", it.name)).collect();
-    let files = |it: &ServiceSetup| {
-        it.files.iter().map(|it| (it.archive.digest, it.target.clone())).collect::<Vec<_>>()
-    };
-    let parts = [
-        ("command", (&old.command, &old.entrypoint) != (&container.command, &container.entrypoint)),
-        ("files", files(a) != files(b)),
-        ("new containers", a.compose.recreated != b.compose.recreated),
-        ("mounted image", a.compose.mounted_images != b.compose.mounted_images),
-        ("secrets", a.secrets != b.secrets),
-        ("hooks", a.hooks != b.hooks),
-        ("labels", old.clone().without_marks().labels != container.clone().without_marks().labels),
-        ("networks", (&a.networks, a.uses_names) != (&b.networks, b.uses_names)),
-    ];
-    let parts = parts.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what.to_owned());
-    let all: Vec<String> = image_change(old, new).into_iter().chain(variables).chain(parts).collect();
-    if all.is_empty() { vec!["settings".to_owned()] } else { all }
+/// Names the variables that were added, removed or changed. Their values may be secret.
+fn changed_variables(old: &ContainerSpec, new: &ContainerSpec) -> BTreeSet<String> {
+    let all = old.env.iter().chain(&new.env);
+    let changed = all.filter(|variable| old.env.contains(variable) != new.env.contains(variable));
+    changed.map(|variable| format!("variable {}", variable.name)).collect()
 }
 
-/// What a deploy does to each of these services, which are in the order of their needs.
-pub(super) fn changes_of<'a>(
-    services: impl Iterator<Item = &'a Service>,
-    known: Option<&ProjectInfo>,
-) -> Vec<ServiceChangeView> {
+/// What differs between an old container and those that a service will get, in words.
+fn container_differences(old: &ContainerSpec, service: &Service) -> Vec<String> {
+    let Some(old_setup) = old.service.as_deref() else { return Vec::new() };
+    let new = &service.container;
+    let new_setup = service.setup();
+    let files = |setup: &ServiceSetup| {
+        setup.files.iter().map(|file| (file.archive.digest, file.target.clone())).collect::<Vec<_>>()
+    };
+
+    let mut details = Vec::from_iter(image_change(old, service));
+    details.extend(changed_variables(old, new));
+    let mut note = |what: &str, differs: bool| {
+        if differs {
+            details.push(what.to_owned());
+        }
+    };
+    note("command", old.command != new.command || old.entrypoint != new.entrypoint);
+    note("files", files(old_setup) != files(new_setup));
+    note("new containers", old_setup.compose.recreated != new_setup.compose.recreated);
+    note("mounted image", old_setup.compose.mounted_images != new_setup.compose.mounted_images);
+    note("secrets", old_setup.secrets != new_setup.secrets);
+    note("hooks", old_setup.hooks != new_setup.hooks);
+    note("labels", old.clone().without_marks().labels != new.clone().without_marks().labels);
+    note(
+        "networks",
+        old_setup.networks != new_setup.networks || old_setup.uses_names != new_setup.uses_names,
+    );
+
+    if details.is_empty() { vec!["settings".to_owned()] } else { details }
+}
+
+/// What differs between two versions of a service besides their containers, in words.
+fn service_differences(old: &Service, new: &Service) -> Vec<String> {
+    let mut details = Vec::new();
+    if old.copies != new.copies {
+        details.push(format!("replicas {} -> {}", copies_in_words(old), copies_in_words(new)));
+    }
+    let mut note = |what: &str, differs: bool| {
+        if differs {
+            details.push(what.to_owned());
+        }
+    };
+    note("schedule", old.routine.job != new.routine.job);
+    note("pre_start", old.routine.pre_start != new.routine.pre_start);
+    note("cache", old.cache != new.cache);
+    note("timeout", old.routine.timeout_ms != new.routine.timeout_ms);
+    note("updates", old.routine.update != new.routine.update);
+    note("ports", old.published != new.published);
+    note("routes", old.web.routes != new.web.routes);
+    note("canary", old.web.canary != new.web.canary);
+    note("scaling", old.elasticity.policy != new.elasticity.policy);
+    note("allowed projects", old.walls != new.walls);
+    note("placement", old.places != new.places);
+    details
+}
+
+/// What a deploy does to each service that it includes. `services` must be in dependency order.
+pub(super) fn changes_of(services: &[Service], known: Option<&ProjectInfo>) -> Vec<ServiceChangeView> {
     let mut all: Vec<ServiceChangeView> = Vec::new();
-    for service in services {
+    for service in services.iter().filter(|service| !service.setup().compose.is_left_alone) {
         let mut view = change_of(service, known);
+
+        // With `restart: true` in `depends_on`, the update of another service restarts this one.
+        let keeps_containers = matches!(view.change, ServiceChange::Unchanged | ServiceChange::Adjusted);
         let is_job = known.is_some_and(|info| info.project.is_job(&service.name));
-        if matches!(view.change, ServiceChange::Unchanged | ServiceChange::Adjusted) && !is_job {
-            let updated = all.iter().filter(|it| it.change == ServiceChange::Updated);
-            for cause in updated.filter(|it| service.ties.restarts_with.contains(&it.service)) {
+        if keeps_containers && !is_job {
+            let updated = all.iter().filter(|earlier| earlier.change == ServiceChange::Updated);
+            for cause in updated.filter(|earlier| service.ties.restarts_with.contains(&earlier.service)) {
                 view.change = ServiceChange::Adjusted;
                 view.details.push(format!("restarts after {}", cause.service));
             }
@@ -165,55 +224,50 @@ pub(super) fn changes_of<'a>(
     all
 }
 
-/// Compares with the containers that exist, since a restore or a failure may have left others than
-/// the record has.
+/// The container of another version that a service replaces. Existing containers count before the
+/// record, since a restore or a failure may have left others than the record has.
+fn outdated_container<'a>(new: &'a Service, info: &'a ProjectInfo) -> Option<&'a ContainerSpec> {
+    if !new.is_on_demand() {
+        for run in info.runs_of(&new.name).rev() {
+            let container = &run.spec.container;
+            if container.service.as_ref().is_some_and(|setup| setup.version != new.version()) {
+                return Some(container);
+            }
+        }
+    }
+    let recorded = info.project.service(&new.name)?;
+    (recorded.version() != new.version()).then_some(&recorded.container)
+}
+
+/// What the user reads beside a new service: its image, or that it is built or a cache.
+fn new_service_detail(service: &Service) -> String {
+    if service.cache.is_some() {
+        "cache".to_owned()
+    } else if service.setup().build.is_some() {
+        "build".to_owned()
+    } else {
+        service.container.unpinned().image.familiar()
+    }
+}
+
 fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
     let before = known.and_then(|info| info.project.service(&new.name));
-    let mut runs = known
-        .into_iter()
-        .filter(|_| !new.is_on_demand())
-        .flat_map(|info| info.runs_of(&new.name))
-        .map(|run| &run.spec.container);
-    let outdated = runs.rfind(|it| it.service.as_ref().is_some_and(|setup| setup.version != new.version()));
-    let outdated = outdated.or(before.filter(|it| it.version() != new.version()).map(|it| &it.container));
-    let mut details = outdated.map(|old| differences(old, new)).unwrap_or_default();
+    let outdated = known.and_then(|info| outdated_container(new, info));
+
+    let mut details = outdated.map(|old| container_differences(old, new)).unwrap_or_default();
     if let Some(before) = before {
-        details.extend(
-            (before.copies != new.copies).then(|| format!("replicas {} -> {}", copies(before), copies(new))),
-        );
-        let (old, routine) = (&before.routine, &new.routine);
-        let parts = [
-            ("schedule", old.job != routine.job),
-            ("pre_start", old.pre_start != routine.pre_start),
-            ("cache", before.cache != new.cache),
-            ("timeout", old.timeout_ms != routine.timeout_ms),
-            ("updates", old.update != routine.update),
-        ];
-        details.extend(parts.into_iter().filter(|(_, differs)| *differs).map(|(what, _)| what.to_owned()));
-        details.extend((before.published != new.published).then(|| "ports".to_owned()));
-        details.extend((before.web.routes != new.web.routes).then(|| "routes".to_owned()));
-        details.extend((before.web.canary != new.web.canary).then(|| "canary".to_owned()));
-        details.extend((before.elasticity.policy != new.elasticity.policy).then(|| "scaling".to_owned()));
-        details.extend((before.walls != new.walls).then(|| "allowed projects".to_owned()));
-        details.extend((before.places != new.places).then(|| "placement".to_owned()));
+        details.extend(service_differences(before, new));
     }
-    let change = match (before, outdated) {
-        (None, None) if new.cache.is_some() => {
-            details.push("cache".to_owned());
-            ServiceChange::Added
-        }
-        (None, None) => {
-            details.push(
-                new.setup()
-                    .build
-                    .as_ref()
-                    .map_or_else(|| new.container.unpinned().image.familiar(), |_| "build".to_owned()),
-            );
-            ServiceChange::Added
-        }
-        (_, Some(_)) => ServiceChange::Updated,
-        _ if details.is_empty() => ServiceChange::Unchanged,
-        _ => ServiceChange::Adjusted,
+
+    let change = if outdated.is_some() {
+        ServiceChange::Updated
+    } else if before.is_none() {
+        details.push(new_service_detail(new));
+        ServiceChange::Added
+    } else if details.is_empty() {
+        ServiceChange::Unchanged
+    } else {
+        ServiceChange::Adjusted
     };
     ServiceChangeView { service: new.name.clone(), change, details }
 }

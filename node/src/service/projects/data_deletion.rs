@@ -9,11 +9,10 @@ use longshore_core::detector::PeerState;
 use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::Permission;
 use longshore_model::container::{folder_volume, volume_folder};
-use longshore_model::operations::PolicyResult;
 use longshore_model::projects::{DataItem, DataKind, Project, ProjectChange, cache_name};
 use longshore_model::sessions::{Parting, Session, SessionError};
 
-use super::{conflict, project_error};
+use super::{conflict, policy_for_stopping, project_error};
 use crate::containers::projects::Found;
 use crate::fleet::membership::formats::until_agreed;
 use crate::points::{Deletion, Fate};
@@ -22,27 +21,67 @@ use crate::service::keys::router_error;
 use crate::service::points::sessions::session_error;
 use crate::service::{NodeApi, group_error};
 
+/// What users read for a volume that a restore or a move has replaced.
 const REPLACED: &str = "replaced data";
 const MAY_BE_USERS: &str = "it may be yours or Compose's, and a new deploy would start on it";
 
-/// A volume or folder that a project's record or its session names.
+/// A volume or folder on one host.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct HostVolume {
+    node: NodeId,
+    /// Its name on that node's engine.
+    volume: String,
+}
+
+impl HostVolume {
+    fn new(node: NodeId, volume: &str) -> Self {
+        Self { node, volume: volume.to_owned() }
+    }
+
+    fn is_folder(&self) -> bool {
+        volume_folder(&self.volume).is_some()
+    }
+}
+
+/// A volume or folder that a project's record or its session names, and that may be deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Candidate {
-    /// For users. `None`: it has only a copy of their files.
-    data: Option<String>,
+    /// What it is, for users. `None`: it has only a copy of their files, and is not listed.
+    description: Option<String>,
+    /// It has the project's present data, and not data that a restore or a move has replaced.
     is_present: bool,
-    /// The user has chosen its name on the engine.
+    /// The user has chosen its name on the engine, so others may have a volume of that name too.
     has_common_name: bool,
+    /// `None`: it is to be deleted.
     kept_because: Option<String>,
 }
 
-/// By node, and name on the engine.
-type Candidates = BTreeMap<(NodeId, String), Candidate>;
+type Candidates = BTreeMap<HostVolume, Candidate>;
 
-fn is_named(item: &DataItem) -> bool {
+/// What has become of the candidates.
+#[derive(Default)]
+struct DeletionReport {
+    places: Vec<DataPlace>,
+    /// The volumes and folders that stay for good.
+    kept: BTreeSet<String>,
+    /// The volumes with names of the user's choice that a host deletes once it is back. A later
+    /// project must use other names for them.
+    deleted_later: BTreeSet<String>,
+}
+
+/// A project whose data the client may delete or hand back.
+pub(super) struct DataAccess {
+    /// The API with the client's current rights.
+    pub(super) api: NodeApi,
+    pub(super) project: Project,
+    pub(super) session: Session,
+}
+
+fn is_named_volume(item: &DataItem) -> bool {
     matches!(item.kind, DataKind::Volume | DataKind::External)
 }
 
+/// Why `down --volumes` must not delete a piece of the project's present data. `None`: it may.
 fn why_to_keep(project: &Project, item: &DataItem) -> Option<&'static str> {
     let has_given_name = item.given == item.on_engine;
     match item.kind {
@@ -51,6 +90,7 @@ fn why_to_keep(project: &Project, item: &DataItem) -> Option<&'static str> {
         DataKind::Folder(_) => None,
         // After a restore, a volume of the fleet has its present data.
         DataKind::External => Some("it is external"),
+        // Only the fleet knows the name of a volume that a restore or a move has made.
         _ if !has_given_name => None,
         _ if project.removal.is_handed_back => Some("it was handed back to Compose"),
         // It may have been external.
@@ -59,77 +99,100 @@ fn why_to_keep(project: &Project, item: &DataItem) -> Option<&'static str> {
     }
 }
 
-fn candidates(project: &Project, session: &Session, keeps_folders: bool) -> Candidates {
+/// All volumes and folders that a project has, or had before a restore or a move.
+fn candidates(project: &Project, session: &Session) -> Candidates {
     let items = project.data_items(session);
-    let named = |volume: &str| items.iter().find(|it| is_named(it) && it.given == volume);
+    let named = |volume: &str| items.iter().find(|item| is_named_volume(item) && item.given == volume);
     let replaced = |volume: &str, kept_because: Option<&str>| Candidate {
-        data: Some(REPLACED.to_owned()),
+        description: Some(REPLACED.to_owned()),
         is_present: false,
         has_common_name: named(volume).is_some(),
         kept_because: kept_because.map(str::to_owned),
     };
 
-    // Later entries replace earlier ones.
+    // The order matters: each loop knows more about a volume, and overwrites the earlier entries.
     let mut all = Candidates::new();
-    for service in project.last_services() {
-        let sources = service.setup().data.sources.iter();
-        for volume in sources.map(|source| folder_volume(project.name.as_str(), &source.path)) {
-            let copy = Candidate { data: None, ..replaced(&volume, None) };
-            all.extend(project.home.map(|home| ((home, volume), copy)));
+
+    // The host's copies of the user's files.
+    if let Some(home) = project.home {
+        for service in project.last_services() {
+            for source in &service.setup().data.sources {
+                let volume = folder_volume(project.name.as_str(), &source.path);
+                let copy = Candidate { description: None, ..replaced(&volume, None) };
+                all.insert(HostVolume::new(home, &volume), copy);
+            }
         }
     }
-    for item in items.iter().filter(|item| is_named(item)) {
-        all.insert((item.node, item.given.clone()), replaced(&item.given, Some(MAY_BE_USERS)));
+
+    // The volumes with the names of the compose file, even if the data is in other ones today.
+    for item in items.iter().filter(|item| is_named_volume(item)) {
+        all.insert(HostVolume::new(item.node, &item.given), replaced(&item.given, Some(MAY_BE_USERS)));
     }
+
+    // The sets of volumes that an undo could return to.
     for generation in &session.generations.retained {
+        let Some(home) = generation.home else { continue };
         for (given, volume) in &generation.volumes {
             let may_be_users = given == volume && volume_folder(volume).is_none();
-            let why = may_be_users.then_some(MAY_BE_USERS);
-            all.extend(generation.home.map(|home| ((home, volume.clone()), replaced(volume, why))));
+            all.insert(HostVolume::new(home, volume), replaced(volume, may_be_users.then_some(MAY_BE_USERS)));
         }
     }
+
+    // The replaced volumes that would expire anyway.
     for old in &session.retained {
-        let is_external = named(&old.volume).is_some_and(|it| it.kind == DataKind::External);
+        let is_external = named(&old.volume).is_some_and(|item| item.kind == DataKind::External);
         let why = is_external.then_some("it is external");
         longshore_core::mutant!("delete-only-the-present-generation" => {
-            all.remove(&(old.node, old.volume.clone()));
+            all.remove(&HostVolume::new(old.node, &old.volume));
             continue;
         });
-        all.insert((old.node, old.volume.clone()), replaced(&old.volume, why));
+        all.insert(HostVolume::new(old.node, &old.volume), replaced(&old.volume, why));
     }
+
     for item in &items {
         let present = Candidate {
-            data: Some(item.to_string()),
+            description: Some(item.to_string()),
             is_present: true,
-            has_common_name: is_named(item) && item.given == item.on_engine,
+            has_common_name: is_named_volume(item) && item.given == item.on_engine,
             kept_because: why_to_keep(project, item).map(str::to_owned),
         };
-        all.insert((item.node, item.on_engine.clone()), present);
-    }
-    if keeps_folders {
-        all.retain(|(_, volume), it| it.is_present || volume_folder(volume).is_none());
-        let why = format!(
-            "Compose deletes no folder, but `longshore down --volumes --yes -p {}` does",
-            project.name
-        );
-        let folders = all.iter_mut().filter(|((_, volume), _)| volume_folder(volume).is_some());
-        folders.for_each(|(_, folder)| folder.kept_because = Some(why.clone()));
+        all.insert(HostVolume::new(item.node, &item.on_engine), present);
     }
     all
 }
 
-/// The given names of the data that stays, and that only the record lets a deploy find.
+/// Keeps all folders, as `docker compose down --volumes` does. Only those with present data stay
+/// among the candidates, so that the user hears of them.
+fn spare_folders(project: &Project, all: &mut Candidates) {
+    all.retain(|place, candidate| candidate.is_present || !place.is_folder());
+    let why =
+        format!("Compose deletes no folder, but `longshore down --volumes --yes -p {}` does", project.name);
+    for (place, candidate) in all {
+        if place.is_folder() {
+            candidate.kept_because = Some(why.clone());
+        }
+    }
+}
+
+/// The data that stays, and that a later deploy finds only through the project's record. Returns
+/// the names that users gave it.
 fn still_needed(project: &Project, session: &Session, all: &Candidates) -> Vec<String> {
     let is_needed = |item: &DataItem| {
-        let candidate = all.get(&(item.node, item.on_engine.clone()));
+        let candidate = all.get(&HostVolume::new(item.node, &item.on_engine));
+        let stays = candidate.is_some_and(|candidate| candidate.kept_because.is_some());
         let is_hidden = item.given != item.on_engine || matches!(item.kind, DataKind::Folder(_));
-        is_hidden && candidate.is_some_and(|it| it.kept_because.is_some())
+        stays && is_hidden
     };
     project.data_items(session).into_iter().filter(is_needed).map(|item| item.given).collect()
 }
 
-/// Without its places.
-fn data_of(project: &Project, session: &Session) -> ProjectData {
+/// Whether a candidate is to be deleted, but its host is among those that are `away`.
+fn is_deleted_later(place: &HostVolume, candidate: &Candidate, away: &[NodeId]) -> bool {
+    away.contains(&place.node) && candidate.kept_because.is_none()
+}
+
+/// The backups and caches of a project. The caller adds its volumes and folders.
+fn data_summary(project: &Project, session: &Session) -> ProjectData {
     let mut data = ProjectData::default();
     data.points = session.points.len() as u32;
     data.target = session.backup.copy.as_ref().map(|copy| copy.target.clone());
@@ -148,30 +211,32 @@ impl NodeApi {
             self.tend_project(name).await;
             project = self.project_named(name.as_str()).await?.project.into_inner();
         }
-        let session = self.session(name, false).await?.map(|info| info.session);
+        let session = self.session_without_values(name).await?.map(|info| info.session);
         Ok((project, session.unwrap_or_else(|| Session::named(name.clone()))))
     }
 
-    /// Like [`Self::to_change`], for a command that gives up the project's data.
-    pub(super) async fn to_part_with(
+    /// Like [`Self::to_change`], for a command that gives up the project's data. Refuses while a
+    /// restore or another job could still use that data.
+    pub(super) async fn to_give_up_data(
         &self,
         name: &str,
         needs: &[Permission],
-    ) -> Result<(Self, Project, Session), ApiError> {
-        let (this, info) = self.to_change(name, needs).await?;
-        until_agreed(&this.core, FormatLevel::V0_29).await.map_err(group_error)?;
-        let (project, session) = this.records_with_writes(&info.project).await?;
-        if session.is_switching() || session.job.is_some() && project.is_down() {
+    ) -> Result<DataAccess, ApiError> {
+        let (api, info) = self.to_change(name, needs).await?;
+        until_agreed(&api.core, FormatLevel::V0_29).await.map_err(group_error)?;
+        let (project, session) = api.records_with_writes(&info.project).await?;
+        if session.is_switching() || (session.job.is_some() && project.is_down()) {
             return Err(session_error(&project.name, SessionError::Busy));
         }
-        Ok((this, project, session))
+        Ok(DataAccess { api, project, session })
     }
 
-    pub(super) async fn part_with(&self, project: &Project, parting: Parting) -> Result<(), ApiError> {
+    /// Records that a removed project's data is deleted, or is handed back to Compose.
+    pub(super) async fn record_parting(&self, project: &Project, parting: Parting) -> Result<(), ApiError> {
+        // The time of the removal keeps this from reaching a later project of the same name.
         let change = ProjectChange::Part { removed: project.began, parting: Box::new(parting) };
-        let policy = PolicyResult { may_lack_event: true, ..PolicyResult::default() };
-        let replied = self.change_project(&project.name, change, policy).await?;
-        replied.map(drop).map_err(|error| project_error(&project.name, error))
+        let reply = self.change_project(&project.name, change, policy_for_stopping()).await?;
+        reply.map(drop).map_err(|error| project_error(&project.name, error))
     }
 
     fn data_place(&self, data: String, node: NodeId, location: String) -> DataPlace {
@@ -182,9 +247,10 @@ impl NodeApi {
         place
     }
 
+    /// Tells where each volume and folder of a project is.
     pub(super) async fn locate_data(&self, name: &str) -> Result<ProjectData, ApiError> {
         let (project, session) = self.records_with_writes(&self.project_named(name).await?.project).await?;
-        let mut data = data_of(&project, &session);
+        let mut data = data_summary(&project, &session);
         for item in project.data_items(&session) {
             let mut place = self.data_place(item.to_string(), item.node, item.on_engine.clone());
             place.is_renamed = match item.kind {
@@ -192,6 +258,7 @@ impl NodeApi {
                 _ => item.given != item.on_engine,
             };
             if matches!(item.kind, DataKind::Folder(_)) {
+                // Only the host knows the path. This text stays if it does not answer.
                 place.location = format!("projects/{} in the node's data folder", item.on_engine);
                 if self.work.points.responds(item.node)
                     && let Some(found) = self.work.projects.locate(item.node, item.on_engine).await
@@ -208,129 +275,181 @@ impl NodeApi {
     /// Keeps the volumes that other projects count on, also those without a container.
     async fn spare_for_others(&self, project: &Project, all: &mut Candidates) -> Result<(), ApiError> {
         let projects = self.router.projects().await.map_err(router_error)?;
-        for ((node, volume), candidate) in all.iter_mut().filter(|(_, it)| it.kept_because.is_none()) {
-            let mut others = projects.iter().filter(|it| it.project.name != project.name);
-            let user = others.find(|it| it.project.claims(volume, *node));
-            candidate.kept_because = user.map(|it| format!("the project {} uses it", it.project.name));
+        for (place, candidate) in all {
+            if candidate.kept_because.is_some() {
+                continue;
+            }
+            let mut others =
+                projects.iter().map(|info| &info.project).filter(|other| other.name != project.name);
+            let user = others.find(|other| other.claims(&place.volume, place.node));
+            candidate.kept_because = user.map(|other| format!("the project {} uses it", other.name));
         }
         Ok(())
     }
 
-    async fn fate_of(
-        &self,
-        project: &Project,
-        (node, volume): (NodeId, &str),
-        candidate: &Candidate,
-        dry_run: bool,
-    ) -> Result<Fate, ApiError> {
-        let name = &project.name;
-        if let Some(why) = candidate.kept_because.clone() {
-            if volume_folder(volume).is_some()
-                && self.work.points.responds(node)
-                && let Some(found) = self.work.projects.locate(node, volume.to_owned()).await
-            {
-                let why = if found.state == FolderState::InPlace { "it is your own".to_owned() } else { why };
-                return Ok(Fate::Kept { location: found.path, why });
-            }
-            let may_be_gone = !candidate.is_present && self.work.points.responds(node);
-            let found = if may_be_gone {
-                self.work.projects.find_volumes(node, vec![volume.into()]).await
-            } else {
-                None
-            };
-            let is_gone = found == Some(vec![Found::Missing]);
-            return Ok(if is_gone { Fate::Missing } else { Fate::Kept { location: volume.to_owned(), why } });
-        }
-        let deletion = Deletion {
-            project: name.clone(),
-            removed: (!dry_run).then_some(project.began),
-            volume: volume.to_owned(),
-            has_common_name: candidate.has_common_name,
-        };
-        Box::pin(self.work.points.delete_at(node, deletion)).await.map_err(|failure| {
-            conflict(
-                format!("cannot delete {volume}: {failure}"),
-                format!("longshore down --volumes -p {name}"),
-            )
-        })
-    }
-
+    /// Deletes the data of a removed project, and reports what stays.
     pub(super) async fn delete_data(
         &self,
         name: &str,
-        deletion: DataDeletion,
+        request: DataDeletion,
     ) -> Result<ProjectData, ApiError> {
-        let dry_run = deletion.dry_run;
         let needs = [Permission::Stop, Permission::Restore];
-        let (this, project, session) = Box::pin(self.to_part_with(name, &needs)).await?;
-        if !dry_run && !project.is_down() {
+        let DataAccess { api, project, session } = Box::pin(self.to_give_up_data(name, &needs)).await?;
+        if !request.dry_run && !project.is_down() {
             return Err(conflict(
                 format!("{name} still has containers"),
                 format!("longshore down --volumes -p {name}"),
             ));
         }
-        let points = &this.work.points;
-        let mut all = candidates(&project, &session, deletion.keeps_folders);
-        all.retain(|(node, _), _| points.is_member(*node));
-        let nodes = BTreeSet::from_iter(all.keys().map(|(node, _)| *node));
-        this.permit_nodes(Permission::Restore, Some(name), nodes.clone()).await?;
-        this.spare_for_others(&project, &mut all).await?;
 
-        for node in nodes.iter().filter(|node| this.core.peer_state(**node) == PeerState::Suspect) {
-            this.until_alive_or_failed(*node).await;
+        let mut all = candidates(&project, &session);
+        if request.keeps_folders {
+            spare_folders(&project, &mut all);
         }
-        let away = Vec::from_iter(nodes.into_iter().filter(|node| !points.responds(*node)));
-        let goes_later = |node: &NodeId, it: &Candidate| away.contains(node) && it.kept_because.is_none();
-        if let Some(((node, _), _)) = all.iter().find(|((node, _), it)| it.is_present && goes_later(node, it))
-        {
-            let node = this.node_name(*node);
-            return Err(conflict(
-                format!("{node} has the data of {name}, and does not respond; nothing was deleted"),
-                format!("repeat the command when {node} is back, or after `longshore node rm {node}`"),
-            ));
-        }
+        all.retain(|place, _| api.work.points.is_member(place.node));
+        let nodes = BTreeSet::from_iter(all.keys().map(|place| place.node));
+        api.permit_nodes(Permission::Restore, Some(name), nodes.clone()).await?;
+        api.spare_for_others(&project, &mut all).await?;
 
-        if !dry_run {
-            // The command may fail after its first deletion, and then never reaches the log.
-            this.record_in(&project.name, "delete data").await;
-        }
+        let away = api.hosts_away(nodes).await;
+        api.refuse_unreachable_data(name, &all, &away)?;
 
-        let mut data = data_of(&project, &session);
-        let mut kept = BTreeSet::new();
-        let mut renamed = BTreeSet::new();
-        for ((node, volume), candidate) in &all {
-            let fate = if goes_later(node, candidate) {
-                renamed.extend(candidate.has_common_name.then_some(volume));
-                let why =
-                    format!("{} does not respond, and deletes it when it is back", this.node_name(*node));
-                Fate::Kept { location: volume.clone(), why }
+        if !request.dry_run {
+            // The audit event comes first: the command may fail after its first deletion, and then
+            // never reaches the log.
+            api.record_in(&project.name, "delete data").await;
+        }
+        let report = Box::pin(api.delete_candidates(&project, &all, &away, &request)).await?;
+
+        let mut data = data_summary(&project, &session);
+        data.places.extend(report.places);
+        data.places.extend(api.unrecorded_data(&project));
+
+        if !request.dry_run {
+            let leaves_data = !report.kept.is_empty();
+            Box::pin(api.keep_owner(&project, leaves_data)).await?;
+            let renamed = report.deleted_later.difference(&report.kept).cloned().collect();
+            let parting = Parting::Deleted { away, renamed, kept: still_needed(&project, &session, &all) };
+            Box::pin(api.record_parting(&project, parting)).await?;
+        }
+        Ok(data)
+    }
+
+    /// Those of `nodes` that do not respond. Waits for the verdict on each one that is suspect.
+    async fn hosts_away(&self, nodes: BTreeSet<NodeId>) -> Vec<NodeId> {
+        for node in &nodes {
+            if self.core.peer_state(*node) == PeerState::Suspect {
+                self.until_alive_or_failed(*node).await;
+            }
+        }
+        nodes.into_iter().filter(|node| !self.work.points.responds(*node)).collect()
+    }
+
+    /// Refuses to delete anything while a host with present data is away. Only replaced volumes
+    /// expire by themselves when their host returns.
+    fn refuse_unreachable_data(&self, name: &str, all: &Candidates, away: &[NodeId]) -> Result<(), ApiError> {
+        for (place, candidate) in all {
+            if candidate.is_present && is_deleted_later(place, candidate, away) {
+                let node = self.node_name(place.node);
+                return Err(conflict(
+                    format!("{node} has the data of {name}, and does not respond; nothing was deleted"),
+                    format!("repeat the command when {node} is back, or after `longshore node rm {node}`"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the candidates that have no reason to stay, one after the other.
+    async fn delete_candidates(
+        &self,
+        project: &Project,
+        all: &Candidates,
+        away: &[NodeId],
+        request: &DataDeletion,
+    ) -> Result<DeletionReport, ApiError> {
+        let mut report = DeletionReport::default();
+        for (place, candidate) in all {
+            let fate = if is_deleted_later(place, candidate, away) {
+                if candidate.has_common_name {
+                    report.deleted_later.insert(place.volume.clone());
+                }
+                let why = format!(
+                    "{} does not respond, and deletes it when it is back",
+                    self.node_name(place.node)
+                );
+                Fate::Kept { location: place.volume.clone(), why }
             } else {
-                let fate = this.fate_of(&project, (*node, volume), candidate, dry_run).await?;
-                kept.extend(matches!(fate, Fate::Kept { .. }).then_some(volume));
+                let fate = match candidate.kept_because.clone() {
+                    Some(why) => self.locate_kept(place, candidate, why).await,
+                    None => self.delete_candidate(project, place, candidate, request).await?,
+                };
+                if matches!(fate, Fate::Kept { .. }) {
+                    report.kept.insert(place.volume.clone());
+                }
                 fate
             };
+
             let (location, kept_because) = match fate {
                 Fate::Missing => continue,
                 Fate::Deleted { location } => (location, None),
                 Fate::Kept { location, why } => (location, Some(why)),
             };
-            let Some(words) = candidate.data.clone() else { continue };
-            let mut place = this.data_place(words, *node, location);
-            place.kept_because = kept_because;
-            data.places.push(place);
+            let Some(description) = candidate.description.clone() else { continue };
+            let mut shown = self.data_place(description, place.node, location);
+            shown.kept_because = kept_because;
+            report.places.push(shown);
         }
-        data.places.extend(this.unrecorded_data(&project));
-
-        if !dry_run {
-            Box::pin(this.keep_owner(&project, !kept.is_empty())).await?;
-            let renamed = renamed.difference(&kept).map(|volume| (*volume).clone()).collect();
-            let parting = Parting::Deleted { away, renamed, kept: still_needed(&project, &session, &all) };
-            Box::pin(this.part_with(&project, parting)).await?;
-        }
-        Ok(data)
+        Ok(report)
     }
 
-    /// The data of which each host or container has its own, or which all hosts share.
+    /// Asks the host where a candidate is that stays for the reason `why`.
+    async fn locate_kept(&self, place: &HostVolume, candidate: &Candidate, why: String) -> Fate {
+        let HostVolume { node, volume } = place;
+        if place.is_folder()
+            && self.work.points.responds(*node)
+            && let Some(found) = self.work.projects.locate(*node, volume.clone()).await
+        {
+            let why = if found.state == FolderState::InPlace { "it is your own".to_owned() } else { why };
+            return Fate::Kept { location: found.path, why };
+        }
+
+        // The record may name a replaced volume that no longer exists.
+        if !candidate.is_present && self.work.points.responds(*node) {
+            let found = self.work.projects.find_volumes(*node, vec![volume.clone()]).await;
+            if found == Some(vec![Found::Missing]) {
+                return Fate::Missing;
+            }
+        }
+        Fate::Kept { location: volume.clone(), why }
+    }
+
+    /// Asks the host to delete a candidate. The host checks the record itself, and may still keep
+    /// it.
+    async fn delete_candidate(
+        &self,
+        project: &Project,
+        place: &HostVolume,
+        candidate: &Candidate,
+        request: &DataDeletion,
+    ) -> Result<Fate, ApiError> {
+        let deletion = Deletion {
+            project: project.name.clone(),
+            // Without the time of the removal, the host only tells what it would do.
+            removed: if request.dry_run { None } else { Some(project.began) },
+            volume: place.volume.clone(),
+            has_common_name: candidate.has_common_name,
+        };
+        Box::pin(self.work.points.delete_at(place.node, deletion)).await.map_err(|failure| {
+            conflict(
+                format!("cannot delete {}: {failure}", place.volume),
+                format!("longshore down --volumes -p {}", project.name),
+            )
+        })
+    }
+
+    /// The data that the record ties to no host, and that therefore stays: each host or container
+    /// has its own, or all hosts share it.
     fn unrecorded_data(&self, project: &Project) -> Vec<DataPlace> {
         let mut all = BTreeSet::new();
         for service in project.last_services() {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use longshore_model::container::{Spot, absolute_path, written_path};
 use longshore_model::projects::{self as model, Deployment, Pin, Project, cache_name};
 
-use super::fresh_volumes::Beginning;
+use super::fresh_volumes::FreshVolume;
 use crate::service::NodeApi;
 
 /// What a deploy does if it has notes about data.
@@ -29,7 +29,8 @@ fn in_words(pin: &Pin) -> String {
     }
 }
 
-/// Anonymous volumes belong to the name of their service, so a renamed service gets new ones.
+/// Notes on services that seem renamed. Anonymous volumes belong to the name of their service, so a
+/// renamed service gets empty ones.
 fn renamed_services(known: &Project, new: &Deployment) -> Vec<String> {
     let is_deployed = |name: &str| {
         new.services.iter().any(|service| service.name == name && !service.setup().compose.is_left_alone)
@@ -40,6 +41,7 @@ fn renamed_services(known: &Project, new: &Deployment) -> Vec<String> {
             known.service(&service.name).is_none()
                 && service.container.image.name() == old.container.image.name()
         };
+        // A new service with the same image is probably the old one under another name.
         let Some(successor) = new.services.iter().find(is_successor) else { continue };
         for store in &old.setup().data.stores {
             if matches!(store.spot, Spot::Volume(_)) && successor.container.has_spot(&store.spot) {
@@ -53,35 +55,51 @@ fn renamed_services(known: &Project, new: &Deployment) -> Vec<String> {
     notes
 }
 
+/// The absolute paths that have `backup: true` or `backup: false`. Such a path is still mounted,
+/// even if it now counts as another pin or as none.
+fn paths_with_backup_setting(services: &[model::Service]) -> BTreeSet<Pin> {
+    let mut paths = Vec::new();
+    for setup in services.iter().map(model::Service::setup) {
+        paths.extend(setup.data.unsaved.iter().cloned());
+        paths.extend(setup.data.sources.iter().filter_map(|source| absolute_path(&source.path)));
+    }
+    paths.into_iter().map(Pin::Folder).collect()
+}
+
 impl NodeApi {
     /// All notes about the data with which the services of a deploy start.
     pub(super) fn data_notes(
         &self,
         known: Option<&Project>,
         new: &Deployment,
-        beginnings: &[Beginning],
+        fresh_volumes: &[FreshVolume],
     ) -> Vec<String> {
-        let mut notes = Vec::from_iter(beginnings.iter().map(Beginning::note));
+        let mut notes = Vec::from_iter(fresh_volumes.iter().map(FreshVolume::note));
         if let Some(known) = known {
-            notes.extend(self.changed_mounts(known, new, beginnings));
+            notes.extend(self.changed_mounts(known, new, fresh_volumes));
             notes.extend(renamed_services(known, new));
         }
         notes.extend(new.services.iter().filter_map(|service| self.left_cache(known, service)));
         notes
     }
 
-    fn changed_mounts(&self, known: &Project, new: &Deployment, beginnings: &[Beginning]) -> Vec<String> {
+    /// Notes on volumes and folders that the project stops using, or uses again.
+    fn changed_mounts(
+        &self,
+        known: &Project,
+        new: &Deployment,
+        fresh_volumes: &[FreshVolume],
+    ) -> Vec<String> {
         let project = &known.name;
+        // After `down` no service uses any data, so all data on record counts.
         let before = if known.services.is_empty() { known.data.clone() } else { known.pins() };
         let after: BTreeSet<Pin> = new.services.iter().flat_map(model::Service::lasting_pins).collect();
+        let still_mounted = paths_with_backup_setting(&new.services);
 
         let mut notes = Vec::new();
-        // With `backup: false` or `true`, a path is still mounted, and only its pin changes.
-        let setups = || new.services.iter().map(model::Service::setup);
-        let unsaved = setups().flat_map(|setup| setup.data.unsaved.clone());
-        let saved = setups().flat_map(|setup| &setup.data.sources).filter_map(|it| absolute_path(&it.path));
-        let marked: BTreeSet<Pin> = unsaved.chain(saved).map(Pin::Folder).collect();
-        for (pin, node) in before.iter().filter(|(pin, _)| !after.contains(pin) && !marked.contains(pin)) {
+        for (pin, node) in
+            before.iter().filter(|(pin, _)| !after.contains(pin) && !still_mounted.contains(pin))
+        {
             notes.push(format!(
                 "{project} no longer uses {} as its data; that stays on {}, and new backups lack it",
                 in_words(pin),
@@ -90,7 +108,8 @@ impl NodeApi {
         }
         let leaves_data = !notes.is_empty();
 
-        let begins_anew = |pin: &Pin| beginnings.iter().any(|beginning| beginning.pin() == *pin);
+        // A volume that begins anew has a note of its own.
+        let begins_anew = |pin: &Pin| fresh_volumes.iter().any(|fresh| fresh.pin() == *pin);
         for pin in after.iter().filter(|pin| !before.contains_key(pin) && !begins_anew(pin)) {
             let data = in_words(pin);
             if known.data.contains_key(pin) {
@@ -104,12 +123,14 @@ impl NodeApi {
         notes
     }
 
-    /// The keys of a cache do not follow into a Redis container.
+    /// A note if a service changes from the fleet's cache to a Redis container, into which its keys
+    /// do not follow.
     fn left_cache(&self, known: Option<&Project>, service: &model::Service) -> Option<String> {
         let name = &service.name;
         let namespace = cache_name(&service.setup().project, name);
         let had_cache = match known.and_then(|project| project.service(name)) {
             Some(before) => before.cache.is_some(),
+            // The namespace of a cache outlives its service.
             None => self.work.cache.wholes.record(&namespace).is_some(),
         };
         (had_cache && service.cache.is_none()).then(|| {

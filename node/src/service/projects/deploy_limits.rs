@@ -1,4 +1,5 @@
-//! What a user without the permission `host` may deploy.
+//! What a user without the permission `host` may deploy. Such a user is *confined*: its
+//! containers must not reach a host, or what belongs to others.
 //!
 //! Each refusal begins with `service NAME: KEY: `, from which the client finds the line of the
 //! file.
@@ -29,20 +30,29 @@ const CACHE_ARGUMENT: &str = "BUILDKIT_CACHE_MOUNT_NS";
 
 /// The limits under which the client deploys one project.
 pub(super) struct Deployer {
-    /// Its containers run only on nodes with these.
+    /// The client's containers run only on nodes with these labels.
     pub(super) labels: BTreeMap<String, String>,
-    /// `None`: it has the permission `host` there.
+    /// Whose volumes and networks they may use. `None`: the client has the permission `host`.
     pub(super) limits: Option<OwnerLimits>,
 }
 
+impl Deployer {
+    /// Whether the client lacks the permission `host` for the project.
+    pub(super) fn is_confined(&self) -> bool {
+        self.limits.is_some()
+    }
+}
+
+/// Refuses the `key` of a service, with the hint that an admin can add `setting` to the policy.
 fn by_policy(key: &str, reason: String, setting: &str) -> KeyRefusal {
     let hint = format!("let an admin add {setting} to a [[confine.session]] for this project in the policy");
     (key.to_owned(), Refusal::Foreign { reason, hint })
 }
 
+/// The ports that a service takes on hosts, through the proxy or through the engine.
 fn host_ports(service: &model::Service) -> impl Iterator<Item = u16> {
-    let of_engine = service.container.ports.iter().filter_map(|it| it.host_port);
-    service.published.iter().map(|it| it.port).chain(of_engine)
+    let of_engine = service.container.ports.iter().filter_map(|port| port.host_port);
+    service.published.iter().map(|published| published.port).chain(of_engine)
 }
 
 /// Whether a service runs or builds an image in the repository of `tag`. The service `admin-web` of
@@ -53,16 +63,21 @@ fn uses_repository(service: &model::Service, tag: &ImageReference) -> bool {
     built.chain(of_hooks).chain([&service.container.image]).any(|image| image.name() == tag.name())
 }
 
-/// A container could replace the inner one by a link to any folder of the host.
+/// The paths of the project's folder that a service mounts.
+fn folder_paths(service: &model::Service) -> Vec<String> {
+    let setup = service.setup();
+    let sources = setup.data.sources.iter().map(|source| source.path.clone());
+    sources.chain(setup.folders.iter().map(|mount| mount.path.clone())).collect()
+}
+
+/// Refuses two mounted folders of which one contains the other. A container could replace the inner
+/// one by a link to any folder of the host.
 fn check_folders(service: &model::Service, all: &[model::Service]) -> Result<(), KeyRefusal> {
-    let paths = |it: &model::Service| {
-        let sources = it.setup().data.sources.iter().map(|it| it.path.clone());
-        Vec::from_iter(sources.chain(it.setup().folders.iter().map(|it| it.path.clone())))
-    };
-    let others: Vec<String> = all.iter().flat_map(paths).collect();
-    for own in paths(service) {
+    let others: Vec<String> = all.iter().flat_map(folder_paths).collect();
+    for own in folder_paths(service) {
         if let Some(other) = others.iter().find(|other| are_nested(&own, other)) {
-            let [own, other] = [&own, other].map(|path| written_path(path));
+            let own = written_path(&own);
+            let other = written_path(other);
             let reason =
                 format!("one of {own} and {other} contains the other, and a link there could reach the host");
             return Err(("volumes".to_owned(), Refusal::confined(reason, "mount only the outer one")));
@@ -71,6 +86,17 @@ fn check_folders(service: &model::Service, all: &[model::Service]) -> Result<(),
     Ok(())
 }
 
+/// The key in the compose file through which a service uses another container.
+fn key_that_names(service: &model::Service, container: &str) -> String {
+    let options = &service.container.more.options;
+    let names_container =
+        |option: &&str| options.get(*option).into_iter().flatten().any(|value| value.contains(container));
+    let option = ["volumes-from", "pid", "ipc"].into_iter().find(names_container);
+    option.unwrap_or("network_mode").replace('-', "_")
+}
+
+/// Refuses a service that could reach its host, or a container outside the project's services,
+/// `all`. Returns the volumes, networks and containers that it uses.
 fn check_reach(
     service: &model::Service,
     all: &[model::Service],
@@ -79,13 +105,11 @@ fn check_reach(
     let used = check_service(&service.container, service.setup(), &|path, read_only| {
         policy.may_mount(path, read_only)
     })?;
-    if let Some(name) = used.containers.iter().find(|name| all.iter().all(|it| it.container_name != **name)) {
-        let has_it = |option: &&str| {
-            service.container.more.options.get(*option).into_iter().flatten().any(|it| it.contains(name))
-        };
-        let key = ["volumes-from", "pid", "ipc"].into_iter().find(has_it).unwrap_or("network_mode");
+
+    let foreign = used.containers.iter().find(|name| all.iter().all(|own| own.container_name != **name));
+    if let Some(name) = foreign {
         let reason = format!("the container {name} is not part of the project");
-        return Err((key.replace('-', "_"), Refusal::confined(reason, "name a service instead")));
+        return Err((key_that_names(service, name), Refusal::confined(reason, "name a service instead")));
     }
     if service.routine.pre_start.iter().any(|hook| hook.is_privileged) {
         return Err((
@@ -93,16 +117,18 @@ fn check_reach(
             Refusal::confined("a privileged hook has full control of the host", "omit `privileged`"),
         ));
     }
-    check_folders(service, all).map(|()| used)
+    check_folders(service, all)?;
+    Ok(used)
 }
 
-/// A service that an admin has deployed, and that a limited client could not.
+/// A service that an admin has deployed, and that a confined client could not.
 struct HostAccess {
     service: String,
     /// The key in the file.
     key: String,
 }
 
+/// The first service of a project that can reach its host.
 fn host_access(project: &Project, policy: &ActivePolicy) -> Option<HostAccess> {
     let all: Vec<model::Service> = project.all_services().cloned().collect();
     all.iter().filter(|service| !service.container.is_confined()).find_map(|service| {
@@ -111,55 +137,77 @@ fn host_access(project: &Project, policy: &ActivePolicy) -> Option<HostAccess> {
     })
 }
 
+/// Keeps a service on the nodes that have these labels.
+fn require_node_labels(service: &mut model::Service, labels: &BTreeMap<String, String>) {
+    let required = &mut service.places.requirements.labels;
+    for (key, value) in labels {
+        let label = LabelRequirement { key: key.clone(), value: Some(value.clone()) };
+        if !required.contains(&label) {
+            required.push(label);
+        }
+    }
+}
+
+/// Gives the builds of a service cache mounts that no other project shares.
+fn separate_build_caches(service: &mut model::Service) {
+    let Some(setup) = service.container.service.as_deref_mut() else { return };
+    for build in setup.compose.earlier_builds.iter_mut().chain(&mut setup.build) {
+        build.args.retain(|argument| argument.name != CACHE_ARGUMENT);
+        build.args.push(BuildArg { name: CACHE_ARGUMENT.to_owned(), value: setup.project.clone() });
+    }
+}
+
 impl NodeApi {
-    /// Of several roles, that one counts which allows most nodes.
+    /// The client's limits for a project. Of several roles, the one that allows most nodes counts.
     pub(super) fn deployer(&self, name: &SessionId) -> Result<Deployer, ApiError> {
-        let (rights, session) = (&self.caller.rights, name.as_str());
-        let count = |labels: &BTreeMap<String, String>| {
-            self.core.group.with_state(|state| {
-                let members = state.membership.members();
-                members
-                    .filter(|it| labels.iter().all(|(key, value)| it.profile.labels.get(key) == Some(value)))
-                    .count()
-            })
-        };
-        let best = rights.node_labels(Permission::Run, session).into_iter().max_by_key(count);
-        let Some(labels) = best.filter(|labels| labels.is_empty() || count(labels) > 0) else {
+        let rights = &self.caller.rights;
+        let session = name.as_str();
+        let of_roles = rights.node_labels(Permission::Run, session);
+        let best = of_roles.into_iter().max_by_key(|labels| self.count_nodes_with(labels));
+        let Some(labels) = best.filter(|labels| labels.is_empty() || self.count_nodes_with(labels) > 0)
+        else {
             let error =
                 ApiError::new(ErrorCode::Denied, format!("{} may not use any node", self.caller.actor));
             return Err(error.hint("`longshore access whoami` shows the labels that a node must have"));
         };
-        let has_host = rights
-            .check(Permission::Host, Target { session: Some(session), node: Some(&labels), owner: None });
-        Ok(Deployer { limits: has_host.err().map(|_| self.owner_limits(name)), labels })
+
+        let target = Target { session: Some(session), node: Some(&labels), owner: None };
+        let has_host = rights.check(Permission::Host, target).is_ok();
+        let limits = if has_host { None } else { Some(self.owner_limits(name)) };
+        Ok(Deployer { labels, limits })
     }
 
-    /// Gives the services of a request the project's owner, and the limits of the client.
+    fn count_nodes_with(&self, labels: &BTreeMap<String, String>) -> usize {
+        let has_all =
+            |own: &BTreeMap<String, String>| labels.iter().all(|(key, value)| own.get(key) == Some(value));
+        self.core.group.with_state(|state| {
+            state.membership.members().filter(|member| has_all(&member.profile.labels)).count()
+        })
+    }
+
+    /// The label of the user who owns a project. A new project belongs to the client.
+    pub(super) fn project_owner(&self, known: Option<&Project>) -> String {
+        known.map_or_else(|| self.owner_label(), |project| (*project.owner).clone())
+    }
+
+    /// Writes the project's owner and the client's limits into the services. Their hosts enforce
+    /// the limits, and do not know who has deployed.
     pub(super) fn mark_services(
         &self,
         deployer: &Deployer,
         services: &mut [model::Service],
         known: Option<&Project>,
     ) {
-        let owner = known.map_or_else(|| self.owner_label(), |project| project.owner.0.clone());
+        let owner = self.project_owner(known);
         let has_owner = !owner.is_empty() && self.core.formats.agreed() >= FormatLevel::V0_17;
         for service in services {
-            let required = &mut service.places.requirements.labels;
-            for label in deployer
-                .labels
-                .clone()
-                .into_iter()
-                .map(|(key, value)| LabelRequirement { key, value: Some(value) })
-            {
-                required.extend((!required.contains(&label)).then_some(label));
+            require_node_labels(service, &deployer.labels);
+            if has_owner {
+                service.container.labels.insert(ACTOR_LABEL.to_owned(), owner.clone());
             }
-            service.container.labels.extend(has_owner.then(|| (ACTOR_LABEL.to_owned(), owner.clone())));
-            let Some(limits) = deployer.limits else { continue };
-            service.container.confine(limits);
-            let Some(setup) = service.container.service.as_deref_mut() else { continue };
-            for build in setup.compose.earlier_builds.iter_mut().chain(&mut setup.build) {
-                build.args.retain(|it| it.name != CACHE_ARGUMENT);
-                build.args.push(BuildArg { name: CACHE_ARGUMENT.to_owned(), value: setup.project.clone() });
+            if let Some(limits) = deployer.limits {
+                service.container.confine(limits);
+                separate_build_caches(service);
             }
         }
     }
@@ -167,11 +215,12 @@ impl NodeApi {
     /// Whether the client has `host` for the project, or [`Self::permit_takeover`] would pass.
     pub(super) fn may_take_over(&self, project: &Project) -> bool {
         let Ok(deployer) = self.deployer(&project.name) else { return false };
-        deployer.limits.is_none()
+        !deployer.is_confined()
             || self.core.policy().is_ok_and(|policy| host_access(project, &policy).is_none())
     }
 
-    /// The new services share volumes and folders with those that an admin has deployed.
+    /// Refuses a confined client a project in which an admin has deployed a service that can reach
+    /// the host. The client's containers would share volumes and folders with that service.
     pub(super) async fn permit_takeover(&self, project: &Project) -> Result<(), ApiError> {
         let policy = self.core.policy().map_err(unusable_policy)?;
         let Some(HostAccess { service, key }) = host_access(project, &policy) else { return Ok(()) };
@@ -189,28 +238,34 @@ impl NodeApi {
         all: &[ProjectInfo],
     ) -> Result<(), ApiError> {
         let policy = self.core.policy().map_err(unusable_policy)?;
-        let (mut each, mut together) = (Vec::new(), References::default());
+        let mut used_by_each = Vec::new();
         for service in services {
             let checked = check_reach(service, services, &policy).and_then(|used| {
-                self.check_builds(name, service, (services, all), &policy)?;
-                self.check_shared(name, service, all, &policy).map(|()| used)
+                self.check_builds(name, service, services, all, &policy)?;
+                self.check_ports_and_secrets(name, service, all, &policy)?;
+                Ok(used)
             });
             match checked {
-                Ok(used) => each.push((service, used)),
+                Ok(used) => used_by_each.push(used),
                 Err(refusal) => return Err(self.refuse_key(name, service, refusal).await),
             }
         }
-        each.iter().for_each(|(_, used)| together.extend(used.clone()));
-        let Some((resource, foreign, refusal)) = self.first_foreign(&together, name, &policy).await? else {
-            return self.check_external_networks(name, services, &policy).await;
-        };
-        let user = each.iter().find(|(_, used)| used.resources().any(|it| it == (resource, &foreign)));
-        Err(self
-            .refuse_key(name, user.map_or(&services[0], |it| it.0), (format!("{resource}s"), refusal))
-            .await)
+
+        // One search finds the owners for all services. A refusal then names the service to blame.
+        let mut used_by_all = References::default();
+        for used in &used_by_each {
+            used_by_all.extend(used.clone());
+        }
+        if let Some((resource, foreign, refusal)) = self.first_foreign(&used_by_all, name, &policy).await? {
+            let user =
+                used_by_each.iter().position(|used| used.resources().any(|one| one == (resource, &foreign)));
+            let service = &services[user.unwrap_or(0)];
+            return Err(self.refuse_key(name, service, (format!("{resource}s"), refusal)).await);
+        }
+        self.check_external_networks(name, services, &policy).await
     }
 
-    /// Checks what is known once the project's host has answered.
+    /// Checks the client's rights again once the project's host is chosen, and has answered.
     pub(super) async fn permit_host_of(
         &self,
         name: &SessionId,
@@ -220,88 +275,108 @@ impl NodeApi {
     ) -> Result<(), ApiError> {
         let nodes = Vec::from_iter(deployment.found.iter().map(|(_, node)| *node).chain(deployment.home));
         self.permit_nodes(Permission::Run, Some(name.as_str()), nodes).await?;
-        if deployer.limits.is_none() {
+        if !deployer.is_confined() {
             return Ok(());
         }
+
         if deployment.take_over.is_some() {
             let reason = format!("the deploy would replace the containers with which Compose runs {name}");
-            return Err(self
-                .refuse_in(name, &Refusal::confined(reason, "let an admin deploy it first"))
-                .await);
+            let refusal = Refusal::confined(reason, "let an admin deploy it first");
+            return Err(self.refuse_in(name, &refusal).await);
         }
+
+        // The services have got their folders since `confine_services` saw them.
         let policy = self.core.policy().map_err(unusable_policy)?;
-        match services.iter().find_map(|it| Some((it, check_reach(it, services, &policy).err()?))) {
-            Some((service, refusal)) => Err(self.refuse_key(name, service, refusal).await),
-            None => Ok(()),
+        for service in services {
+            if let Err(refusal) = check_reach(service, services, &policy) {
+                return Err(self.refuse_key(name, service, refusal).await);
+            }
         }
+        Ok(())
     }
 
-    /// Their host would refuse them too, but only after the deploy has begun.
+    /// Refuses external networks that the policy does not share with the project. The host would
+    /// refuse them too, but only after the deploy has begun.
     async fn check_external_networks(
         &self,
         name: &SessionId,
         services: &[model::Service],
         policy: &ActivePolicy,
     ) -> Result<(), ApiError> {
+        if !self.owner_limits(name).by_session {
+            return Ok(());
+        }
         let is_shared = |network: &str| {
             network == "bridge"
-                || policy.sessions().of(name.as_str()).any(|it| it.shares(Resource::Network, network))
+                || policy.sessions().of(name.as_str()).any(|rule| rule.shares(Resource::Network, network))
         };
-        let foreign = services.iter().filter(|_| self.owner_limits(name).by_session).find_map(|service| {
-            let mut all = service.setup().networks.iter().map(|it| &it.network);
-            Some((service, all.find(|it| it.is_external && !is_shared(&it.name))?))
-        });
-        let Some((service, network)) = foreign else { return Ok(()) };
-        let refusal = Refusal::foreign(Resource::Network, &network.name, None);
-        Err(self.refuse_key(name, service, ("networks".to_owned(), refusal)).await)
+        for service in services {
+            for attachment in &service.setup().networks {
+                let network = &attachment.network;
+                if network.is_external && !is_shared(&network.name) {
+                    let refusal = Refusal::foreign(Resource::Network, &network.name, None);
+                    return Err(self.refuse_key(name, service, ("networks".to_owned(), refusal)).await);
+                }
+            }
+        }
+        Ok(())
     }
 
-    /// Ports and secrets of the fleet. The project keeps those that an admin has given it.
-    fn check_shared(
+    /// Refuses ports and secrets of the fleet that are not meant for the project. It keeps those
+    /// that its present services have, since an admin may have deployed these.
+    fn check_ports_and_secrets(
         &self,
         name: &SessionId,
         service: &model::Service,
         all: &[ProjectInfo],
         policy: &ActivePolicy,
     ) -> Result<(), KeyRefusal> {
-        let before = || all.iter().filter(|it| it.project.name == *name).flat_map(|it| &it.project.services);
-        let is_own = |port: &u16| {
-            policy.sessions().may_publish(name.as_str(), *port)
-                || before().flat_map(host_ports).any(|it| it == *port)
-        };
-        if let Some(port) = host_ports(service).find(|port| !is_own(port)) {
-            return Err(by_policy(
-                "ports",
-                format!("the policy does not give the port {port} to {name}"),
-                &format!("`ports = [\"{port}\"]`, with the project's other ports,"),
-            ));
+        let known = all.iter().filter(|info| info.project.name == *name);
+        let present = Vec::from_iter(known.flat_map(|info| &info.project.services));
+
+        for port in host_ports(service) {
+            let has_port = present.iter().any(|old| host_ports(old).any(|old_port| old_port == port));
+            if !has_port && !policy.sessions().may_publish(name.as_str(), port) {
+                return Err(by_policy(
+                    "ports",
+                    format!("the policy does not give the port {port} to {name}"),
+                    &format!("`ports = [\"{port}\"]`, with the project's other ports,"),
+                ));
+            }
         }
-        for secret in service.secrets().filter(|it| it.is_external).map(|it| &it.name) {
-            // `secret_mount` has compared the patterns.
+
+        for secret in service.secrets().filter(|mount| mount.is_external).map(|mount| &mount.name) {
+            // If the secret is shared with some projects, `secret_mount` has found this among them.
             let is_shared = self.core.group.with_state(|state| state.secret_projects.contains_key(secret));
-            if !is_shared
-                && !before().flat_map(|it| it.secrets()).any(|it| it.is_external && it.name == *secret)
-            {
-                return Err(("secrets".to_owned(), super::secrets::foreign(secret, name.as_str(), &[])));
+            let has_secret = present
+                .iter()
+                .flat_map(|old| old.secrets())
+                .any(|mount| mount.is_external && mount.name == *secret);
+            if !is_shared && !has_secret {
+                return Err((
+                    "secrets".to_owned(),
+                    super::secrets::foreign_secret(secret, name.as_str(), &[]),
+                ));
             }
         }
         Ok(())
     }
 
+    /// Refuses a build that could get around the policy's list of images, or that would put a tag
+    /// on an image that others use. `services` are those of the deploy.
     fn check_builds(
         &self,
         name: &SessionId,
         service: &model::Service,
-        (services, all): (&[model::Service], &[ProjectInfo]),
+        services: &[model::Service],
+        all: &[ProjectInfo],
         policy: &ActivePolicy,
     ) -> Result<(), KeyRefusal> {
         let document = policy.rules.document();
-        let allows_all = document.images.default_allow || document.mode == Mode::Observe;
-        let has_permission = self
-            .caller
-            .rights
-            .check(Permission::Build, Target { session: Some(name.as_str()), ..Target::default() });
-        let may_build = allows_all || has_permission.is_ok() || policy.sessions().may_build(name.as_str());
+        let allows_all_images = document.images.default_allow || document.mode == Mode::Observe;
+        let target = Target { session: Some(name.as_str()), ..Target::default() };
+        let has_permission = self.caller.rights.check(Permission::Build, target).is_ok();
+        let may_build = allows_all_images || has_permission || policy.sessions().may_build(name.as_str());
         if service.setup().builds().next().is_some() && !may_build {
             return Err(by_policy(
                 "build",
@@ -309,28 +384,34 @@ impl NodeApi {
                 "`build = true`",
             ));
         }
-        let others =
-            || all.iter().filter(|it| it.project.name != *name).flat_map(|it| it.project.all_services());
-        let is_own = |tag: &ImageReference| {
-            is_built_name(tag, name, services) && !others().any(|it| uses_repository(it, tag))
+
+        let is_used_by_others = |tag: &ImageReference| {
+            let others = all.iter().filter(|info| info.project.name != *name);
+            others.flat_map(|info| info.project.all_services()).any(|other| uses_repository(other, tag))
         };
-        let mut tags = service.setup().builds().flat_map(|build| &build.tags);
-        match tags.find(|tag| !is_own(tag) && !self.may_tag(Permission::Run, tag, name, policy)) {
-            Some(tag) => Err(("image".to_owned(), Refusal::foreign_tag(&tag.familiar()))),
-            None => Ok(()),
+        for tag in service.setup().builds().flat_map(|build| &build.tags) {
+            let is_own = is_built_name(tag, name, services) && !is_used_by_others(tag);
+            if !is_own && !self.may_tag(Permission::Run, tag, name, policy) {
+                return Err(("image".to_owned(), Refusal::foreign_tag(&tag.familiar())));
+            }
         }
+        Ok(())
     }
 
+    /// The error for a refused key of a service. The refusal also becomes an audit event.
     pub(super) async fn refuse_key(
         &self,
         name: &SessionId,
         service: &model::Service,
-        (key, refusal): KeyRefusal,
+        refused: KeyRefusal,
     ) -> ApiError {
+        let (key, refusal) = refused;
         let mut error = self.refuse_in(name, &refusal).await;
         error.message = about_service(&service.name, format!("{key}: {}", error.message));
-        // Those of the gateway name options of `docker run`.
-        let names_an_option = error.hint.iter().flat_map(|it| it.split(' ')).any(|it| it.starts_with('-'));
+
+        // The gateway's hints name options of `docker run`, which a compose file does not have.
+        let names_an_option =
+            error.hint.iter().flat_map(|hint| hint.split(' ')).any(|word| word.starts_with('-'));
         if names_an_option && matches!(refusal, Refusal::Confined { .. }) {
             error.hint = Some(format!("change `{key}`, or let an admin deploy the file"));
         }

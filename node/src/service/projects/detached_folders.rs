@@ -1,4 +1,8 @@
-//! Keeps the user's own folder connected to a project whose data a switch has put elsewhere.
+//! Keeps delivering the user's files to a *detached* folder.
+//!
+//! Containers can use the user's own folder in place. A restore or a move puts their data into
+//! another folder, which detaches the user's. The client then sends the files that the user writes
+//! later, or returns the data to the user's folder.
 
 use longshore_api::types::*;
 use longshore_core::{FormatLevel, NodeId};
@@ -7,21 +11,23 @@ use longshore_model::container::{folder_volume, written_path};
 use longshore_model::projects::Project;
 use longshore_model::sessions::*;
 
-use super::{conflict, invalid};
+use super::data_plan::conflict_hint;
+use super::{conflict, invalid, list_of};
 use crate::projects::SUBFOLDERS_MAX;
 use crate::service::NodeApi;
 use crate::service::points::sessions::session_error;
-use crate::service::views::list_names;
 
-/// The present generation of a folder that began in place.
+/// The folder that has replaced the user's own one, and that the containers use at present.
 struct Replacement {
     session: Session,
     node: NodeId,
+    /// Its name among the volumes of `node`.
     on_engine: String,
     record: Option<DetachedFolder>,
 }
 
-pub(super) fn hashed(origin: &str) -> [u8; 32] {
+/// Stands for the client's host and project folder in records.
+pub(super) fn origin_hash(origin: &str) -> [u8; 32] {
     blake3::hash(origin.as_bytes()).into()
 }
 
@@ -31,6 +37,8 @@ fn is_confined(project: &Project) -> bool {
 }
 
 impl NodeApi {
+    /// Finds what has replaced the user's folder `path`, and checks that the client may use its
+    /// host.
     async fn replacement(&self, project: &Project, path: &str) -> Result<Replacement, ApiError> {
         let name = &project.name;
         let unknown =
@@ -38,7 +46,8 @@ impl NodeApi {
         if !project.stores.began_in_place.contains(path) || !self.router.knows(FormatLevel::V0_26) {
             return Err(unknown());
         }
-        let session = self.session(name, false).await?.ok_or_else(unknown)?.session;
+
+        let session = self.session_without_values(name).await?.ok_or_else(unknown)?.session;
         let given = folder_volume(name.as_str(), path);
         let on_engine = session.volumes.get(&given).ok_or_else(unknown)?.clone();
         let node = session.home.or(project.home).ok_or_else(unknown)?;
@@ -51,6 +60,7 @@ impl NodeApi {
         conflict(message, "nothing was deployed; see `longshore health`, and try again")
     }
 
+    /// Tells the client which files it must send, and whether the data can return to its folder.
     pub(super) async fn compare_detached(
         &self,
         project: &Project,
@@ -65,19 +75,23 @@ impl NodeApi {
             let found = self.work.projects.missing_subfolders(node, on_engine, query.subfolders).await;
             missing = found.map_err(|why| self.unusable_folder(&query.path, node, &why))?;
         }
-        let may_use_host = self.deployer(&project.name)?.limits.is_none() && !is_confined(project);
+
+        let may_use_host = !self.deployer(&project.name)?.is_confined() && !is_confined(project);
         let can_return = match &query.checkout {
             Some(Checkout { path, identity }) if node == self.core.me && may_use_host => {
                 self.work.projects.sees(path, identity).await
             }
             _ => false,
         };
-        let updated_at_ms = record.as_ref().map(|record| record.news_after_ms(hashed(&query.origin)));
+
+        let updated_at_ms = record.as_ref().map(|record| record.news_after_ms(origin_hash(&query.origin)));
         let mut view = DetachedFolderView::new(updated_at_ms, missing, can_return);
         view.restored_to_ms = record.and_then(|record| *record.restored_to_ms);
         Ok(view)
     }
 
+    /// Adds the user's newer files to the folder that the containers use. Refuses files that a
+    /// container has changed too.
     pub(super) async fn update_detached(
         &self,
         project: &Project,
@@ -87,6 +101,7 @@ impl NodeApi {
         if session.is_switching() {
             return Err(session_error(&project.name, SessionError::Busy));
         }
+
         if let Some(digest) = &files.archive {
             let archive = self.context_named(digest).await?;
             let detached_ms = record.map_or(0, |record| record.detached_ms);
@@ -97,21 +112,22 @@ impl NodeApi {
             };
             let conflicts = conflicts.map_err(|why| self.unusable_folder(&files.path, node, &why))?;
             if !conflicts.is_empty() {
-                let names = list_names(&Vec::from_iter(conflicts.iter().map(String::as_str)));
+                let names = list_of(&conflicts);
                 let message =
                     format!("both you and a container have changed {names} in {}", written_path(&files.path));
-                return Err(conflict(message, super::data_plan::conflict_hint(&self.node_name(node))));
+                return Err(conflict(message, conflict_hint(&self.node_name(node))));
             }
         }
         if files.dry_run {
             return Ok(());
         }
 
-        let update = FolderUpdate { origin: hashed(&files.origin), scanned_ms: files.scanned_ms };
+        let update = FolderUpdate { origin: origin_hash(&files.origin), scanned_ms: files.scanned_ms };
         let change = SessionChange::Folder { on_engine, change: FolderChange::Updated(update) };
         self.change_session(&project.name, "update folder", change).await.map(drop)
     }
 
+    /// Lets the containers use the user's own folder again.
     pub(super) async fn return_detached(
         &self,
         project: &Project,
@@ -128,11 +144,13 @@ impl NodeApi {
             return Err(conflict(message, format!("deploy it as an admin on {}", self.node_name(node))));
         }
 
-        // The log comes first: the next switch must know that containers have written to the
-        // folder.
+        // The log comes first: the next restore or move must know that containers have written to
+        // the user's folder.
         let change = SessionChange::Folder { on_engine: on_engine.clone(), change: FolderChange::Returning };
         self.change_session(name, "return folder", change).await?;
-        // Only these generations can stand for the user's folder.
+
+        // Only these volumes can point to the user's folder: the first one, and one that has
+        // returned there before.
         let mut earlier = vec![folder_volume(name.as_str(), &request.path)];
         earlier.extend(record.and_then(|record| record.returned));
         let hosting = self.work.projects.hosting();

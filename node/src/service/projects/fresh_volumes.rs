@@ -1,4 +1,5 @@
-//! Finds the volumes that a deploy or a run begins anew, and pins their last backups.
+//! Finds the volumes that a deploy or a run would start without their former data, and pins their
+//! last backups so that these do not expire.
 //!
 //! A host refuses to start a running project without its data. So only volumes that no container
 //! uses at present can begin anew, and an ordinary deploy queries no host.
@@ -16,26 +17,27 @@ use crate::containers::projects::Found;
 use crate::service::NodeApi;
 
 /// A volume that starts without the data that it had.
-pub(super) struct Beginning {
+pub(super) struct FreshVolume {
     /// The name that users gave it.
     volume: String,
-    /// The rest of a sentence about the volume.
+    /// What happens to it, as the rest of a sentence that begins with its name.
     what: String,
+    /// The last recovery point with its data.
     last_point: Option<PointId>,
-    /// The target to fetch that point from, if no member has it.
+    /// The backup target to fetch that point from, if no member has it.
     target: Option<String>,
 }
 
-/// A volume that is about to be used again.
+/// A volume that has existed before, and is about to be used again.
 struct Candidate {
     volume: String,
     /// The node that had it last.
     was_on: Option<NodeId>,
-    /// What the client has seen, if the volume is the client's own folder.
-    seen: Option<Found>,
+    /// What the client has seen in it, if the volume is the client's own folder.
+    seen_by_client: Option<Found>,
 }
 
-impl Beginning {
+impl FreshVolume {
     pub(super) fn note(&self) -> String {
         let note = format!("{} {}", volume_in_words(&self.volume), self.what);
         let from = self.target.as_ref().map(|target| format!(" --target {target}")).unwrap_or_default();
@@ -57,9 +59,10 @@ fn host_of(new: &Deployment, known: Option<&Project>) -> Option<NodeId> {
     if new.abandons_data {
         return new.home;
     }
-    let placed = known.into_iter().flat_map(|project| new.services.iter().flat_map(|it| project.data_of(it)));
-    let pinned = placed.chain(new.found.iter().cloned()).map(|(_, node)| node).next();
-    pinned.or(new.home).or(known.and_then(|project| project.home))
+    let recorded =
+        known.and_then(|project| new.services.iter().flat_map(|service| project.data_of(service)).next());
+    let with_data = recorded.as_ref().or(new.found.first()).map(|(_, node)| *node);
+    with_data.or(new.home).or(known.and_then(|project| project.home))
 }
 
 /// What the client has seen in those of its folders that a deploy uses in place.
@@ -68,7 +71,9 @@ fn seen_by_client(session: &Session, new: &Deployment, folders: &[DeployFolder])
     for source in new.services.iter().flat_map(|service| &service.setup().data.sources) {
         let volume = folder_volume(session.name.as_str(), &source.path);
         let Some((_, path)) = &source.in_place else { continue };
-        if source.is_absolute() || session.volumes.contains_key(&volume) {
+        // After a restore or a move, the containers no longer use the client's folder.
+        let is_replaced = session.volumes.contains_key(&volume);
+        if source.is_absolute() || is_replaced {
             continue;
         }
         if let Some(folder) = folders.iter().find(|folder| folder.local == *path) {
@@ -78,6 +83,7 @@ fn seen_by_client(session: &Session, new: &Deployment, folders: &[DeployFolder])
     seen
 }
 
+/// The volumes of a deploy that have existed before, and that no container uses at present.
 fn candidates(
     info: &SessionInfo,
     known: Option<&Project>,
@@ -99,27 +105,31 @@ fn candidates(
     }
 
     let seen = seen_by_client(session, new, folders);
-    let candidate = |volume: &str| {
-        let placed = known.and_then(|project| project.data.get(&Pin::of_volume(volume)).copied());
-        let has_existed = placed.is_some() || session.last_point_with(volume).is_some();
-        has_existed.then(|| Candidate {
-            volume: volume.to_owned(),
-            was_on: placed.or(session.home),
-            seen: seen.get(volume).copied(),
-        })
-    };
-    volumes.into_iter().filter_map(candidate).collect()
+    let mut candidates = Vec::new();
+    for volume in volumes {
+        let recorded_host = known.and_then(|project| project.data.get(&Pin::of_volume(volume)).copied());
+        let has_existed = recorded_host.is_some() || session.last_point_with(volume).is_some();
+        if has_existed {
+            candidates.push(Candidate {
+                volume: volume.to_owned(),
+                was_on: recorded_host.or(session.home),
+                seen_by_client: seen.get(volume).copied(),
+            });
+        }
+    }
+    candidates
 }
 
 impl NodeApi {
-    pub(super) async fn beginnings_of_deploy(
+    /// The volumes that the services of a deploy would start with, but without their former data.
+    pub(super) async fn fresh_volumes_of_deploy(
         &self,
         name: &SessionId,
         known: Option<&Project>,
         new: &Deployment,
         folders: &[DeployFolder],
-    ) -> Result<Vec<Beginning>, ApiError> {
-        let info = self.session(name, false).await?.unwrap_or_else(|| SessionInfo {
+    ) -> Result<Vec<FreshVolume>, ApiError> {
+        let info = self.session_without_values(name).await?.unwrap_or_else(|| SessionInfo {
             session: Session::named(name.clone()),
             runs: Vec::new(),
             values: Values::new(),
@@ -127,10 +137,11 @@ impl NodeApi {
         });
         let hosts = self.work.projects.hosts().states.keys().copied().collect::<Vec<_>>();
         let host = if let [only] = hosts[..] { Some(only) } else { host_of(new, known) };
-        Ok(self.beginnings(&info.session, candidates(&info, known, new, folders), host).await)
+        Ok(self.find_fresh_volumes(&info.session, candidates(&info, known, new, folders), host).await)
     }
 
-    /// Does for a plain run what a deploy does for a project. `status` tells the user.
+    /// Pins the last backups of the volumes that a plain run, outside a project, would start
+    /// without their data. `longshore status` tells the user.
     pub(in crate::service) async fn pin_before_run(
         &self,
         name: &SessionId,
@@ -141,57 +152,68 @@ impl NodeApi {
         if volumes.is_empty() || !self.router.knows(FormatLevel::V0_26) {
             return Ok(());
         }
-        let Some(info) = self.session(name, false).await? else { return Ok(()) };
+        let Some(info) = self.session_without_values(name).await? else { return Ok(()) };
         let session = &info.session;
+
         let in_use = info.volumes();
-        let candidates = volumes
-            .into_iter()
-            .filter(|volume| in_use.iter().all(|used| used != volume))
-            .map(|volume| session.given_name(volume))
-            .filter(|volume| session.last_point_with(volume).is_some())
-            .map(|volume| Candidate { volume: volume.to_owned(), was_on: session.home, seen: None })
-            .collect();
-        let beginnings = self.beginnings(session, candidates, Some(host)).await;
-        self.pin_last_points(name, beginnings).await
+        let mut candidates = Vec::new();
+        for on_engine in volumes {
+            let is_unused = in_use.iter().all(|used| used != on_engine);
+            let volume = session.given_name(on_engine);
+            if is_unused && session.last_point_with(volume).is_some() {
+                candidates.push(Candidate {
+                    volume: volume.to_owned(),
+                    was_on: session.home,
+                    seen_by_client: None,
+                });
+            }
+        }
+
+        let fresh = self.find_fresh_volumes(session, candidates, Some(host)).await;
+        self.pin_last_points(name, &fresh).await
     }
 
-    async fn beginnings(
+    /// Asks `host` about the candidates, and returns those whose data it does not have.
+    async fn find_fresh_volumes(
         &self,
         session: &Session,
         candidates: Vec<Candidate>,
         host: Option<NodeId>,
-    ) -> Vec<Beginning> {
+    ) -> Vec<FreshVolume> {
         if candidates.is_empty() || !self.router.knows(FormatLevel::V0_26) {
             return Vec::new();
         }
-        let names = candidates.iter().map(|it| session.engine_name(&it.volume).to_owned()).collect();
+        let names =
+            candidates.iter().map(|candidate| session.engine_name(&candidate.volume).to_owned()).collect();
         let on_host = match host.filter(|host| self.work.points.responds(*host)) {
             Some(host) => self.work.projects.find_volumes(host, names).await.unwrap_or_default(),
             None => Vec::new(),
         };
 
-        let mut beginnings = Vec::new();
-        for (at, Candidate { volume, was_on, seen }) in candidates.into_iter().enumerate() {
-            let found = seen.or(on_host.get(at).copied());
-            let Some(what) = self.describe_beginning(was_on, host, found) else { continue };
+        let mut fresh = Vec::new();
+        for (at, Candidate { volume, was_on, seen_by_client }) in candidates.into_iter().enumerate() {
+            let found = seen_by_client.or(on_host.get(at).copied());
+            let Some(what) = self.describe_fresh_start(was_on, host, found) else { continue };
             let last_point = self.last_point_with_files(session, &volume).await;
             // Without a backup, nothing shows that an empty volume has ever had data.
             let is_certain = found == Some(Found::Missing) || was_on != host;
             if last_point.is_some() || is_certain {
                 let target = last_point.and_then(|id| self.only_target_of(session, id));
-                beginnings.push(Beginning { volume, what, last_point, target });
+                fresh.push(FreshVolume { volume, what, last_point, target });
             }
         }
-        beginnings
+        fresh
     }
 
+    /// The last recovery point with `volume`, unless the volume is known to be empty in it.
     async fn last_point_with_files(&self, session: &Session, volume: &str) -> Option<PointId> {
         let point = session.last_point_with(volume)?;
         let filled = self.work.points.filled_volumes(point).await;
         filled.is_none_or(|names| names.iter().any(|name| name == volume)).then_some(point.id)
     }
 
-    /// After a rebuild, the points of a project that was down are only in its target.
+    /// The backup target of a point that no member has. After a rebuild, the points of a project
+    /// that was down are only there.
     fn only_target_of(&self, session: &Session, id: PointId) -> Option<String> {
         if session.point(id)?.complete().any(|node| self.work.points.is_member(node)) {
             return None;
@@ -199,8 +221,9 @@ impl NodeApi {
         session.backup.copy.as_ref().map(|copy| copy.target.clone())
     }
 
-    /// `None`: the volume goes on with its data.
-    fn describe_beginning(
+    /// Says why a volume that `was_on` one node starts without its data on `host`, where `found` is
+    /// what it contains. `None`: the volume goes on with its data.
+    fn describe_fresh_start(
         &self,
         was_on: Option<NodeId>,
         host: Option<NodeId>,
@@ -220,14 +243,16 @@ impl NodeApi {
         }
     }
 
-    /// Call it before the containers are on record, since their first point is due at once.
+    /// Pins the last backup of each volume. Call it before the new containers are on record, since
+    /// their first recovery point is due at once.
     pub(super) async fn pin_last_points(
         &self,
         name: &SessionId,
-        beginnings: Vec<Beginning>,
+        fresh_volumes: &[FreshVolume],
     ) -> Result<(), ApiError> {
-        for Beginning { volume, last_point, .. } in beginnings {
-            let Some(point) = last_point else { continue };
+        for fresh in fresh_volumes {
+            let Some(point) = fresh.last_point else { continue };
+            let volume = fresh.volume.clone();
             let change = BackupChange::KeepLast { point, volume, fate: VolumeFate::BeganAnew };
             self.change_session(name, &format!("pin {point}"), SessionChange::Backup(change)).await?;
         }

@@ -1,4 +1,7 @@
 //! Returns the data of a project to Docker Compose on this node's host.
+//!
+//! The client drives it in steps: `Check` shows the plan, `Copy` begins to copy the volumes,
+//! `Progress` follows that, and `Finish` gives the data to Compose. The client copies the folders.
 
 use longshore_api::types::*;
 use longshore_core::detector::PeerState;
@@ -6,11 +9,13 @@ use longshore_model::access::Permission;
 use longshore_model::projects::DataKind;
 
 use super::conflict;
-use super::detached_folders::hashed;
+use super::data_deletion::DataAccess;
+use super::detached_folders::origin_hash;
 use crate::points::{Failure, Order, Parcel, Plan, Stage};
 use crate::service::NodeApi;
 
 impl NodeApi {
+    /// One volume or folder of the plan, as the client sees it.
     fn item_of(&self, parcel: &Parcel) -> HandBackItem {
         let mut item = HandBackItem::default();
         item.data = parcel.item.to_string();
@@ -43,10 +48,11 @@ impl NodeApi {
         view.objections.clone_from(&plan.objections);
     }
 
+    /// Explains a failure. If a host with the data is away, that is the likely cause.
     fn hand_back_error(&self, order: &Order, failure: &Failure) -> ApiError {
         let Order { project, session, .. } = order;
         let name = &project.name;
-        // A call fails before its host counts as failed.
+        // A call fails before its host counts as failed, so a suspect host counts as away too.
         let responds = |node| self.core.peer_state(node) == PeerState::Alive;
         let items = project.data_items(session);
         let Some(away) = items.iter().find(|item| item.is_used && !responds(item.node)) else {
@@ -78,57 +84,76 @@ impl NodeApi {
         request: HandBackRequest,
     ) -> Result<HandBackView, ApiError> {
         let needs = [Permission::Stop, Permission::Restore, Permission::Host];
-        let (this, project, session) = Box::pin(self.to_part_with(name, &needs)).await?;
-        let me = this.core.me;
+        let DataAccess { api, project, session } = Box::pin(self.to_give_up_data(name, &needs)).await?;
+        let me = api.core.me;
         let nodes = Vec::from_iter(project.data.values().copied().chain([me]));
-        this.permit_nodes(Permission::Host, Some(name), nodes).await?;
+        api.permit_nodes(Permission::Host, Some(name), nodes).await?;
 
         let mut view = HandBackView::default();
-        view.node = this.node_name(me);
+        view.node = api.node_name(me);
         view.is_handed_back = project.removal.is_handed_back;
         if let Some(Checkout { path, identity }) = &request.checkout {
-            view.is_on_clients_host = this.work.projects.sees(path, identity).await;
+            view.is_on_clients_host = api.work.projects.sees(path, identity).await;
         }
         if view.is_handed_back {
-            view.node = this.node_name(project.home.unwrap_or(me));
+            view.node = api.node_name(project.home.unwrap_or(me));
             return Ok(view);
         }
         if request.step != HandBackStep::Check && !project.is_down() {
             return Err(conflict(format!("{name} still has containers"), format!("longshore down {name}")));
         }
 
-        let points = &this.work.points;
-        let order = Order { project, session, origin: hashed(&request.origin), force: request.force };
-        let failed = |failure: Failure| this.hand_back_error(&order, &failure);
+        let order = Order { project, session, origin: origin_hash(&request.origin), force: request.force };
         if matches!(request.step, HandBackStep::Check | HandBackStep::Copy) {
-            let plan = Box::pin(points.plan_hand_back(&order)).await.map_err(failed)?;
+            let planned = Box::pin(api.work.points.plan_hand_back(&order)).await;
+            let plan = planned.map_err(|failure| api.hand_back_error(&order, &failure))?;
             if request.step == HandBackStep::Check {
-                this.show_plan(&plan, &mut view);
+                api.show_plan(&plan, &mut view);
                 return Ok(view);
             }
-            if !plan.objections.is_empty() {
-                return Err(failed(Failure::lasting(plan.objections.join("; "))));
-            }
-            Box::pin(this.part_with(&order.project, plan.beginning(me))).await?;
-            points.begin_hand_back(order.clone(), plan);
+            Box::pin(api.begin_copying_back(&order, plan)).await?;
         }
+        Box::pin(api.continue_hand_back(&order, &request, &mut view)).await?;
+        Ok(view)
+    }
 
-        match points.hand_back_stage(&order).map_err(failed)? {
+    /// Begins to copy the volumes in the background, unless the plan has objections.
+    async fn begin_copying_back(&self, order: &Order, plan: Plan) -> Result<(), ApiError> {
+        if !plan.objections.is_empty() {
+            return Err(self.hand_back_error(order, &Failure::lasting(plan.objections.join("; "))));
+        }
+        // The log comes first, so that the destination volumes do not expire during the copy.
+        Box::pin(self.record_parting(&order.project, plan.beginning(self.core.me))).await?;
+        self.work.points.begin_hand_back(order.clone(), plan);
+        Ok(())
+    }
+
+    /// Shows the progress of the copy in `view`. Once it is complete, finishes if the client asks.
+    async fn continue_hand_back(
+        &self,
+        order: &Order,
+        request: &HandBackRequest,
+        view: &mut HandBackView,
+    ) -> Result<(), ApiError> {
+        let points = &self.work.points;
+        let failed = |failure: Failure| self.hand_back_error(order, &failure);
+        match points.hand_back_stage(order).map_err(failed)? {
             Stage::Copying(progress) => {
                 view.doing = Some(progress.doing);
                 view.done_bytes = progress.done_bytes;
                 view.total_bytes = progress.total_bytes;
             }
             Stage::Copied(plan) => {
-                this.show_plan(&plan, &mut view);
+                self.show_plan(&plan, view);
                 if request.step == HandBackStep::Finish {
                     let finished = points.finish_hand_back(&order.project.name, &plan, &request.folders);
                     let parting = Box::pin(finished).await.map_err(failed)?;
-                    Box::pin(this.part_with(&order.project, parting)).await?;
+                    // The fleet's own volumes count until this entry is in the log.
+                    Box::pin(self.record_parting(&order.project, parting)).await?;
                     view.is_handed_back = true;
                 }
             }
         }
-        Ok(view)
+        Ok(())
     }
 }

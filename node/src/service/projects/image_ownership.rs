@@ -24,6 +24,7 @@ fn runs_local_build(project: &SessionId, service: &model::Service) -> bool {
     is_pushed && image.name() == format!("docker.io/library/{repository}")
 }
 
+/// The images that only this project makes: those that its services build, or push from the client.
 fn own_images(project: &SessionId, services: &[&model::Service]) -> Vec<ImageKey> {
     let mut keys = BTreeSet::new();
     for service in services {
@@ -58,7 +59,7 @@ fn named_images(service: &model::Service, request: &DeployRequest) -> Vec<NamedI
     for name in service.setup().compose.mounted_images.keys() {
         add("volumes", name);
     }
-    for asked in request.services.iter().filter(|it| it.name == service.name) {
+    for asked in request.services.iter().filter(|asked| asked.name == service.name) {
         for base in builds_of(asked).flat_map(|build| &build.bases) {
             add("build", base);
         }
@@ -78,14 +79,15 @@ fn further_tags(service: &model::Service) -> Vec<ImageReference> {
 }
 
 impl NodeApi {
-    /// `known` may have images from before release 0.28.0, which nobody has claimed.
+    /// Records the project as the owner of the images of `services`. It also claims those of its
+    /// earlier deploys: before release 0.28.0, nobody did.
     pub(super) async fn claim_images_of(
         &self,
         name: &SessionId,
         services: &[model::Service],
         known: Option<&Project>,
     ) -> Result<(), ApiError> {
-        let owner = known.map_or_else(|| self.owner_label(), |project| project.owner.0.clone());
+        let owner = self.project_owner(known);
         let mut all = Vec::from_iter(services);
         if let Some(project) = known {
             all.extend(project.all_services());
@@ -93,14 +95,16 @@ impl NodeApi {
         self.claim_images(name, owner, own_images(name, &all)).await
     }
 
-    /// The fleet soon forgets the images of a removed project, and engines keep them for days.
+    /// Records the owner of a project's images for the time after its removal: the fleet soon
+    /// forgets them, but engines keep them for days.
     pub(super) async fn claim_images_before_removal(&self, project: &Project) {
         if let Err(error) = self.claim_images_of(&project.name, &[], Some(project)).await {
             tracing::warn!(project = %project.name, %error, "cannot record the owner of a project's images");
         }
     }
 
-    /// A role for `shop` can push `shop-admin-web:local` before `shop-admin` has a service `web`.
+    /// Refuses an image with one of this project's names that was pushed for another project. A
+    /// role for `shop` can push `shop-admin-web:local` before `shop-admin` has a service `web`.
     fn refuse_planted_pushes(&self, name: &SessionId, services: &[model::Service]) -> Result<(), ApiError> {
         for service in services.iter().filter(|service| runs_local_build(name, service)) {
             let image = &service.container.image;
@@ -115,7 +119,8 @@ impl NodeApi {
         Ok(())
     }
 
-    /// The services must have their digests: a registry's image may have the tag of a local one.
+    /// Refuses a limited client the images that other projects have built or pushed. The services
+    /// must have their digests already, since a registry's image may have the tag of a local one.
     pub(super) async fn permit_images_of(
         &self,
         name: &SessionId,
@@ -128,6 +133,7 @@ impl NodeApi {
         if !limits.is_limited() {
             return Ok(());
         }
+
         let on_engines = self.engine_images().await?;
         let built = built_names(services);
         for service in services {
@@ -142,6 +148,7 @@ impl NodeApi {
                     return Err(self.refuse_key(name, service, (key.to_owned(), refusal)).await);
                 }
             }
+            // A build must not take a tag away from the image of another owner either.
             for tag in further_tags(service) {
                 if let Err(refusal) = self.check_image_owner(&tag, &[], &may_use).await {
                     return Err(self.refuse_key(name, service, ("build".to_owned(), refusal)).await);

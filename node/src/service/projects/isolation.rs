@@ -1,4 +1,7 @@
-//! Who may reach the services of a deploy, and which older services are still open to all.
+//! Keeps projects apart: which ones may reach a service, and who owns a network or a volume.
+//!
+//! Before release 0.17.0 every project reached every service. Those services stay *open* to the
+//! projects of that time until their file has `allow`.
 
 use longshore_api::service::EngineService;
 use longshore_api::types::{ApiError, DeployRequest, EngineQuery};
@@ -15,132 +18,170 @@ use super::{conflict, invalid};
 use crate::fleet::ring::claims::project_claims;
 use crate::service::{LISTING_TIMEOUT, NodeApi};
 
-/// `allow` of a route lists clients. Beside `domain` an address would pass for a project, and leave
-/// the name open to all.
-fn refuse_addresses(allow: &[String]) -> Result<(), String> {
-    let address = allow.iter().find(|it| check_subnets(std::slice::from_ref(it)).is_ok());
-    address.map_or(Ok(()), |it| {
-        Err(format!("{it} is not a project; to admit only some clients, write `routes: [{{domain: NAME, allow: [{it}]}}]`"))
-    })
+/// A service that more projects can reach than its networks and `allow` admit.
+pub(in crate::service) struct OpenService {
+    pub(in crate::service) what: String,
+    /// The line to add to its file.
+    pub(in crate::service) remedy: String,
 }
 
-/// A service from before release 0.17.0 stays open until its file has `allow`.
-pub(super) fn set(
+/// Refuses an IP address in a service's `allow`, which lists projects. The user has probably meant
+/// the `allow` of a route, and the domain would stay open to all clients.
+fn refuse_addresses(allow: &[String]) -> Result<(), String> {
+    match allow.iter().find(|entry| check_subnets(std::slice::from_ref(entry)).is_ok()) {
+        Some(address) => Err(format!(
+            "{address} is not a project; to admit only some clients, write `routes: [{{domain: NAME, allow: [{address}]}}]`"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Gives each service the projects that may reach it. `services` must be in the order of the
+/// request.
+pub(super) fn set_allowed_projects(
     services: &mut [model::Service],
     request: &DeployRequest,
     known: Option<&Project>,
 ) -> Result<(), ApiError> {
-    let is_of_new_project = known.iter().flat_map(|it| &it.services).all(|it| it.walls.is_of_new_project);
+    let is_of_new_project =
+        known.iter().flat_map(|project| &project.services).all(|old| old.walls.is_of_new_project);
     for (service, asked) in services.iter_mut().zip(&request.services) {
         let allow = asked.allow.clone().unwrap_or_default();
         refuse_addresses(&allow).and_then(|()| check_patterns(&allow)).map_err(|why| {
             invalid(about_service(&service.name, format!("x-longshore: in `allow`, {why}")))
         })?;
-        let was_open = known.and_then(|it| it.service(&service.name)).is_some_and(|it| !it.walls.is_closed);
+
+        // Other projects may rely on an open service, so only `allow` closes it.
+        let before = known.and_then(|project| project.service(&service.name));
+        let was_open = before.is_some_and(|old| !old.walls.is_closed);
         *service.walls = Walls { allow, is_closed: asked.allow.is_some() || !was_open, is_of_new_project };
     }
     Ok(())
 }
 
-fn taken(service: &model::Service, resource: Resource, name: &str, owner: &str) -> ApiError {
+fn name_is_taken(service: &model::Service, resource: Resource, name: &str, owner: &str) -> ApiError {
     let message =
         about_service(&service.name, format!("{resource}s: the {resource} {name} belongs to {owner}"));
     conflict(message, "give it another `name`, or share it with `external: true`")
 }
 
-/// Refuses names that a confined project has taken first, unless the file means to share them.
-pub(super) fn check_names(
+/// Refuses a network or volume whose name a confined project has taken first, unless the file
+/// declares it as external. The confined user could otherwise reach this project through it.
+pub(super) fn refuse_taken_names(
     name: &SessionId,
     services: &[model::Service],
     all: &[ProjectInfo],
 ) -> Result<(), ApiError> {
-    let (own, others): (Vec<_>, Vec<_>) =
-        all.iter().map(|info| &*info.project).partition(|it| it.name == *name);
-    let confined = Vec::from_iter(
-        others.into_iter().filter(|it| it.services.iter().any(|it| it.container.is_confined())),
-    );
-    for service in services.iter().filter(|it| !it.container.is_confined()) {
+    let projects = all.iter().map(|info| &*info.project);
+    let (own, mut confined): (Vec<_>, Vec<_>) = projects.partition(|project| project.name == *name);
+    confined.retain(|project| project.services.iter().any(|service| service.container.is_confined()));
+
+    // `confine_services` checks the names of confined services.
+    for service in services.iter().filter(|service| !service.container.is_confined()) {
         let compose = &service.setup().compose;
-        let networks = compose.network_keys.keys().map(|it| (Resource::Network, it));
-        for (resource, used) in networks.chain(compose.volume_keys.keys().map(|it| (Resource::Volume, it))) {
+        let networks = compose.network_keys.keys().map(|network| (Resource::Network, network));
+        let volumes = compose.volume_keys.keys().map(|volume| (Resource::Volume, volume));
+        for (resource, used) in networks.chain(volumes) {
             let claims = |project: &&Project| project_claims(project, resource, used);
-            if let Some(other) = confined.iter().copied().find(claims).filter(|_| !own.iter().any(claims)) {
-                return Err(taken(service, resource, used, other.name.as_str()));
+            if let Some(other) = confined.iter().copied().find(claims)
+                && !own.iter().any(claims)
+            {
+                return Err(name_is_taken(service, resource, used, other.name.as_str()));
             }
         }
     }
     Ok(())
 }
 
-/// For each service that is open to more than its networks: that fact, and the line to add.
+/// The open services of a project that a service outside their networks can still reach.
 pub(super) fn still_open(
     name: &SessionId,
     services: &[model::Service],
     all: &[ProjectInfo],
-) -> Vec<(String, String)> {
+) -> Vec<OpenService> {
     let others = all.iter().filter(|info| info.project.name != *name).flat_map(|info| &info.project.services);
-    let older: Vec<_> = others
+    // Only services of projects from before release 0.17.0 reach an open service.
+    let older: Vec<&model::Service> = others
         .chain(services)
-        .filter(|it| !it.walls.is_of_new_project && it.networks().next().is_some())
+        .filter(|service| !service.walls.is_of_new_project && service.networks().next().is_some())
         .collect();
-    let finding = |service: &model::Service| {
-        let is_apart =
-            |it: &&&model::Service| !it.networks().any(|own| service.networks().any(|it| it == own));
-        older.iter().find(is_apart)?;
-        let aliases = service.setup().networks.iter().flat_map(|it| &it.aliases);
-        let names: Vec<String> = aliases.map(|alias| format!("{alias}.{name}")).collect();
-        let names_it = |it: &&&model::Service| {
-            words(it).any(|word| names.iter().any(|it| it == word.trim_end_matches(".internal")))
-        };
-        let mut users: Vec<&str> =
-            older.iter().filter(is_apart).filter(names_it).map(|it| &*it.setup().project).collect();
-        users.dedup();
+
+    let mut open = Vec::new();
+    for service in services.iter().filter(|service| !service.walls.is_closed) {
+        let mut outsiders = older.clone();
+        outsiders.retain(|other| !other.networks().any(|theirs| service.networks().any(|own| own == theirs)));
+        if outsiders.is_empty() {
+            continue;
+        }
+
+        let users = projects_that_name(name, service, &outsiders).join(", ");
         let service = &service.name;
-        Some((
-            format!("{name}/{service} is open to all projects from before release 0.17"),
-            format!(
-                "give {service} `x-longshore: {{allow: [{}]}}` with the projects that use {service}.{name}.internal",
-                users.join(", ")
+        open.push(OpenService {
+            what: format!("{name}/{service} is open to all projects from before release 0.17"),
+            remedy: format!(
+                "give {service} `x-longshore: {{allow: [{users}]}}` with the projects that use {service}.{name}.internal"
             ),
-        ))
-    };
-    services.iter().filter(|it| !it.walls.is_closed).filter_map(finding).collect()
+        });
+    }
+    open
+}
+
+/// The projects of those `clients` that have a host name of `service` in a variable or command.
+fn projects_that_name(
+    project: &SessionId,
+    service: &model::Service,
+    clients: &[&model::Service],
+) -> Vec<String> {
+    let aliases = service.setup().networks.iter().flat_map(|attachment| &attachment.aliases);
+    let host_names: Vec<String> = aliases.map(|alias| format!("{alias}.{project}")).collect();
+    let is_host_name = |word: &str| host_names.iter().any(|name| name == word.trim_end_matches(".internal"));
+
+    let users = clients.iter().filter(|client| words(client).any(is_host_name));
+    let mut projects: Vec<String> = users.map(|client| client.setup().project.clone()).collect();
+    projects.dedup();
+    projects
 }
 
 impl NodeApi {
-    /// [`check_names`] for volumes that another user has made outside a project, and could go on
-    /// reading.
-    pub(super) async fn check_new_volumes(
+    /// Refuses a volume that is new to the project, and that another user has created outside any
+    /// project. That user could go on reading it.
+    pub(super) async fn refuse_foreign_volumes(
         &self,
         services: &[model::Service],
         request: &DeployRequest,
         known: Option<&Project>,
     ) -> Result<(), ApiError> {
-        let unconfined = services.iter().filter(|it| !it.container.is_confined());
-        let mut new = Vec::from_iter(
-            unconfined.flat_map(|it| it.setup().compose.volume_keys.keys().map(move |name| (it, name))),
-        );
-        new.retain(|(_, name)| known.is_none_or(|it| !project_claims(it, Resource::Volume, name)));
-        if new.is_empty() || !self.core.group.with_state(|state| state.access.is_in_use()) {
+        let mut new_volumes = Vec::new();
+        for service in services.iter().filter(|service| !service.container.is_confined()) {
+            for name in service.setup().compose.volume_keys.keys() {
+                if known.is_none_or(|project| !project_claims(project, Resource::Volume, name)) {
+                    new_volumes.push((service, name));
+                }
+            }
+        }
+        if new_volumes.is_empty() || !self.core.group.with_state(|state| state.access.is_in_use()) {
             return Ok(());
         }
-        let (volumes, me) = (self.list_volumes(EngineQuery::default()).await?.volumes, self.owner_label());
-        for (service, name) in new {
-            for Owner { session, user } in self.labelled_owners(&volumes, name).await.into_iter().flatten() {
-                // Compose may have made it through the gateway.
-                let is_meant =
-                    session == service.setup().project || request.take_over && session.starts_with('~');
-                if !is_meant && user.is_some_and(|user| !user.is_empty() && user != me) {
-                    return Err(taken(service, Resource::Volume, name, &session));
+
+        let existing = self.list_volumes(EngineQuery::default()).await?.volumes;
+        let me = self.owner_label();
+        for (service, name) in new_volumes {
+            for Owner { session, user } in self.labelled_owners(&existing, name).await.into_iter().flatten() {
+                // Compose may have made it through the gateway, in a user's own session.
+                let may_be_of_compose = request.take_over && session.starts_with('~');
+                let is_meant = session == service.setup().project || may_be_of_compose;
+                let is_of_other_user = user.is_some_and(|user| !user.is_empty() && user != me);
+                if is_of_other_user && !is_meant {
+                    return Err(name_is_taken(service, Resource::Volume, name, &session));
                 }
             }
         }
         Ok(())
     }
 
-    /// [`still_open`] for all projects. Empty if a group does not answer, which is a finding
+    /// [`still_open`] for all projects. Empty if a group does not answer: `doctor` reports that
     /// itself.
-    pub(in crate::service) async fn open_services(&self) -> Vec<(String, String)> {
+    pub(in crate::service) async fn open_services(&self) -> Vec<OpenService> {
         if !self.work.projects.hosting().has_open_services() {
             return Vec::new();
         }

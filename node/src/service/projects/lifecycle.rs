@@ -1,4 +1,5 @@
-//! Stops and starts the services of a project, and runs its one-off containers.
+//! The commands for a deployed project: stop, start, restart, roll back, and run one-off
+//! containers.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +9,33 @@ use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::audit::{EventKind, Subject};
 use longshore_model::operations::PolicyResult;
-use longshore_model::projects::{DailyChange, Overrides, Project, ProjectInfo};
+use longshore_model::projects::{DailyChange, Overrides, Project, ProjectInfo, Service};
 
 use super::data_notes::OnDataNotes;
 use super::{check_settled, chosen, conflict, jobs_and_hooks};
 use crate::service::NodeApi;
 
-fn names(project: &Project, choice: &ServiceChoice) -> Result<BTreeSet<String>, ApiError> {
+/// The names of the services to stop or start. Refuses while a deploy is under way.
+fn settled_names(project: &Project, choice: &ServiceChoice) -> Result<BTreeSet<String>, ApiError> {
     check_settled(project)?;
     Ok(chosen(project, &choice.services)?.iter().map(|service| service.name.clone()).collect())
+}
+
+/// What a one-off container has in another way than its service.
+fn overrides_of(request: OneOffRequest) -> Result<Overrides, ApiError> {
+    let OneOffRequest { service: _, command, entrypoint, env, user, working_dir, attach, input, terminal } =
+        request;
+    Ok(Overrides {
+        command,
+        entrypoint,
+        env: jobs_and_hooks::variables(&env)?,
+        user,
+        working_dir,
+        is_attached: attach,
+        has_input: input,
+        has_terminal: terminal,
+        ..Overrides::default()
+    })
 }
 
 #[service]
@@ -71,22 +90,19 @@ impl DailyService for NodeApi {
 
     async fn stop_project(&self, name: String, choice: ServiceChoice) -> Result<ProjectView, ApiError> {
         let (this, info) = self.to_change(&name, &[Permission::Stop]).await?;
-        this.change_daily(&info.project.name, DailyChange::Stop(names(&info.project, &choice)?), None)
-            .await?;
+        let services = settled_names(&info.project, &choice)?;
+        this.change_daily(&info.project.name, DailyChange::Stop(services), None).await?;
         this.tell_hosts_of_one_offs(&info);
         this.inspect_project(name).await
     }
 
     async fn start_project(&self, name: String, choice: ServiceChoice) -> Result<ProjectView, ApiError> {
         let (this, ProjectInfo { project, .. }) = self.to_change(&name, &[Permission::Run]).await?;
-        let services = project.with_needs(names(&project, &choice)?);
+        let services = project.with_needs(settled_names(&project, &choice)?);
+        // The policy may have changed since these services were deployed.
         let policy = this.authorize_named(&project, &services).await?;
-        this.change_daily(
-            &project.name,
-            DailyChange::Start { revision: project.revision, services },
-            Some(policy),
-        )
-        .await?;
+        let change = DailyChange::Start { revision: project.revision, services };
+        this.change_daily(&project.name, change, Some(policy)).await?;
         this.inspect_project(name).await
     }
 
@@ -110,43 +126,20 @@ impl DailyService for NodeApi {
     async fn run_one_off(&self, name: String, request: OneOffRequest) -> Result<OneOffView, ApiError> {
         let (this, ProjectInfo { project, .. }) =
             self.to_change(&name, &[Permission::Run, Permission::Exec]).await?;
-        let is_as_declared =
-            request == OneOffRequest { service: request.service.clone(), ..OneOffRequest::default() };
-        let OneOffRequest { service, command, entrypoint, env, user, working_dir, attach, input, terminal } =
-            request;
+        let service = request.service.clone();
         let found = chosen(&project, std::slice::from_ref(&service))?[0];
-        // Anything else is `exec`, which a secret in a browser must not have.
-        if this.caller.pass.is_some() && !(is_as_declared && found.routine.job.is_some()) {
-            let message = "the dashboard's login runs only jobs, as their file declares them";
-            return Err(ApiError::new(ErrorCode::Denied, message).hint("use `longshore compose run`"));
-        }
-        if found.routine.job.as_ref().is_some_and(|rules| rules.refuses_manual) {
-            return Err(conflict(
-                format!("the job {service} has `manual: false`"),
-                "remove that from its `triggers`, and deploy",
-            ));
-        }
-        let (env, policy) = (
-            jobs_and_hooks::variables(&env)?,
-            this.authorize_named(&project, &[service.clone()].into()).await?,
-        );
-        let words = Vec::from_iter(entrypoint.iter().flatten().chain(&command).cloned());
+        this.check_manual_run(found, &request)?;
+
+        let overrides = overrides_of(request)?;
+        let policy = this.authorize_named(&project, &[service.clone()].into()).await?;
+        // The audit log has the command before it can run.
+        let words = Vec::from_iter(overrides.entrypoint.iter().flatten().chain(&overrides.command).cloned());
         this.record_entry((EventKind::Exec, Subject::command(&found.container_name, &words))).await?;
-        let (is_attached, has_input, has_terminal) = (attach, input, terminal);
-        let overrides = Overrides {
-            command,
-            entrypoint,
-            env,
-            user,
-            working_dir,
-            is_attached,
-            has_input,
-            has_terminal,
-            ..Overrides::default()
-        };
+
         let change = DailyChange::Run { revision: project.revision, service, overrides };
         let number = this.change_daily(&project.name, change, Some(policy)).await?;
-        // It is on record, so no error may say that nothing was done.
+
+        // The run is on record, so the reply is no error even if the record cannot be read.
         let unread = OneOffView {
             number,
             service: found.name.clone(),
@@ -166,12 +159,34 @@ impl DailyService for NodeApi {
 }
 
 impl NodeApi {
+    /// Refuses a one-off run that the client's login or the job's triggers do not allow.
+    fn check_manual_run(&self, service: &Service, request: &OneOffRequest) -> Result<(), ApiError> {
+        let job = service.routine.job.as_ref();
+        let is_as_declared =
+            *request == OneOffRequest { service: request.service.clone(), ..OneOffRequest::default() };
+
+        // Any other run amounts to `exec`, which a login that a browser stores must not allow.
+        let is_from_dashboard = self.caller.pass.is_some();
+        if is_from_dashboard && !(is_as_declared && job.is_some()) {
+            let message = "the dashboard's login runs only jobs, as their file declares them";
+            return Err(ApiError::new(ErrorCode::Denied, message).hint("use `longshore compose run`"));
+        }
+        if job.is_some_and(|rules| rules.refuses_manual) {
+            return Err(conflict(
+                format!("the job {} has `manual: false`", request.service),
+                "remove that from its `triggers`, and deploy",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Asks the present policy about the project's services with these names.
     async fn authorize_named(
         &self,
         project: &Project,
         names: &BTreeSet<String>,
     ) -> Result<PolicyResult, ApiError> {
-        let services = project.services.iter().filter(|it| names.contains(&it.name));
+        let services = project.services.iter().filter(|service| names.contains(&service.name));
         self.authorize_deployed(&project.name, services.cloned().collect()).await
     }
 
@@ -184,7 +199,8 @@ impl NodeApi {
         Ok(self.one_off_view(info.project.daily.one_offs.get(number).ok_or_else(unknown)?, &info))
     }
 
-    /// After a change that may have cancelled some.
+    /// Notifies the hosts of the one-off containers in `before` of a change that may have cancelled
+    /// some of them.
     pub(super) fn tell_hosts_of_one_offs(&self, before: &ProjectInfo) {
         for copy in before.one_offs.iter().flat_map(|run| &run.copies) {
             self.work.expected.tell(&self.work.transport, self.core.me, copy.node, Vec::new());

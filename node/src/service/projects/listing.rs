@@ -18,7 +18,15 @@ use crate::service::{LISTING_TIMEOUT, NodeApi};
 
 const STALE: &str = "its group has no quorum, so this is the last known deploy; see `longshore status`";
 
-fn info_of(CatalogEntry { project, runs, age: (_, now), .. }: CatalogEntry) -> Option<ProjectInfo> {
+/// A container with the name of its node.
+struct ListedContainer {
+    node: String,
+    container: Container,
+}
+
+/// A project as far as a node's catalog of other groups has it. `None`: the entry is of no project.
+fn info_of(entry: CatalogEntry) -> Option<ProjectInfo> {
+    let CatalogEntry { project, runs, age: (_, now), .. } = entry;
     Some(ProjectInfo {
         project: project?.into(),
         runs,
@@ -30,8 +38,8 @@ fn info_of(CatalogEntry { project, runs, age: (_, now), .. }: CatalogEntry) -> O
     })
 }
 
-/// The routes tell no more than the name.
-fn unknown(name: String) -> ProjectView {
+/// The view of a project of which only the name is known.
+fn name_only_view(name: String) -> ProjectView {
     ProjectView {
         name,
         state: ProjectState::Deployed,
@@ -59,13 +67,13 @@ fn marked_stale(mut view: ProjectView) -> ProjectView {
     view
 }
 
-/// The services of a project as far as containers show them. Each comes with the name of its node.
-fn services_by_labels(project: &str, mut containers: Vec<(String, Container)>) -> Vec<ServiceView> {
-    containers.retain(|(_, it)| it.labels.get(PROJECT_LABEL).is_some_and(|name| name == project));
-    containers.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name));
+/// The services of a project as far as the labels of containers show them.
+fn services_by_labels(project: &str, mut listed: Vec<ListedContainer>) -> Vec<ServiceView> {
+    listed.retain(|entry| entry.container.labels.get(PROJECT_LABEL).is_some_and(|name| name == project));
+    listed.sort_by(|a, b| a.container.name.cmp(&b.container.name));
 
     let mut services = BTreeMap::new();
-    for (node, container) in containers {
+    for ListedContainer { node, container } in listed {
         let Some(name) = container.labels.get(SERVICE_LABEL) else { continue };
         let service = services.entry(name.clone()).or_insert_with(|| ServiceView {
             name: name.clone(),
@@ -122,17 +130,20 @@ impl NodeApi {
 
         let fleet = self.core.fleet.to_string();
         let listed = self.all_containers(None).await?.items.into_iter();
-        let kept = listed.filter(|(_, container)| copy_of(container, &fleet).is_some());
-        let services = services_by_labels(&name, kept.map(|(node, it)| (self.node_name(node), it)).collect());
+        let of_fleet = listed.filter(|(_, container)| copy_of(container, &fleet).is_some());
+        let named =
+            of_fleet.map(|(node, container)| ListedContainer { node: self.node_name(node), container });
+        let services = services_by_labels(&name, named.collect());
         if services.is_empty() {
             let message = format!(
                 "group {group} has no quorum, and no host that answers has a container of a project {name:?}"
             );
             return Err(ApiError::new(ErrorCode::NoQuorum, message).hint("see `longshore status`"));
         }
-        Ok(marked_stale(ProjectView { services, ..unknown(name) }))
+        Ok(marked_stale(ProjectView { services, ..name_only_view(name) }))
     }
 
+    /// All projects by name. Those of groups without a quorum are marked as stale.
     pub(super) async fn all_project_views(&self) -> Result<Vec<ProjectView>, ApiError> {
         let groups = self.router.groups().map_err(router_error)?.groups();
         let (down, up): (Vec<_>, Vec<_>) = groups.partition(|group| self.router.has_lost_quorum(*group));
@@ -142,26 +153,28 @@ impl NodeApi {
         Ok(views)
     }
 
-    /// From this node's replicas, or else its catalog.
+    /// The projects of these groups by name, as this node's replicas or its catalog have them.
     fn last_known_infos(&self, groups: &[GroupId]) -> BTreeMap<String, ProjectInfo> {
         let mut entries = self.work.points.catalogued(|group| groups.contains(&group));
         for replica in groups.iter().filter_map(|group| self.router.serving_replica(*group)) {
             replica.with_state(|state| {
-                entries.extend(state.projects().all().map(|it| state.catalog_entry(&it.name)))
+                entries.extend(state.projects().all().map(|project| state.catalog_entry(&project.name)))
             });
         }
+        // Of two entries for one project, the newer comes last and stays in the map.
         entries.sort_by_key(|entry| entry.age);
         let infos = entries.into_iter().filter_map(info_of).map(|info| (info.project.name.to_string(), info));
         infos.collect()
     }
 
-    /// The same as views. Of further projects, the routes have the names.
+    /// The projects of groups without a quorum. Where this node has no record, its proxy's routes
+    /// still have the name.
     async fn last_known_views(&self, groups: &[GroupId]) -> Vec<ProjectView> {
         let infos = self.last_known_infos(groups);
         let mut others = self.work.projects.hosting().routed_projects(groups);
         others.retain(|name| !infos.contains_key(name));
         let mut views = self.project_views(infos.into_values().collect()).await;
-        views.extend(others.into_iter().map(unknown));
+        views.extend(others.into_iter().map(name_only_view));
         views.into_iter().map(marked_stale).collect()
     }
 }
@@ -185,7 +198,7 @@ mod tests {
                 ports: Vec::new(),
                 health: None,
             };
-            ("ash".to_owned(), container)
+            ListedContainer { node: "ash".to_owned(), container }
         };
         let containers = vec![
             container("shop-web.2", "shop", "web", ContainerState::Running),

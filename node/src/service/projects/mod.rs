@@ -1,5 +1,10 @@
 //! Projects and secrets, as clients deploy, see and remove them.
 //!
+//! `deploying` admits a deploy, and `deploy_draft` has its steps in order. Most other modules are
+//! one of these steps, a command for a running project, or a view.
+//!
+//! In all of them, `known` is the project's record before the change, and `all` is every project.
+//!
 //! Must never: return or log the value of a secret or a variable.
 
 mod activity;
@@ -11,11 +16,14 @@ mod compose;
 mod data_deletion;
 mod data_notes;
 mod data_plan;
+mod deploy_checks;
+mod deploy_draft;
 mod deploy_limits;
 mod deploying;
 mod detached_folders;
 mod fresh_volumes;
 mod hand_back;
+mod host_checks;
 mod image_ownership;
 mod images;
 mod isolation;
@@ -24,6 +32,7 @@ mod lifecycle;
 mod listing;
 mod moved_tags;
 mod networks;
+mod placement;
 mod ports;
 mod problems;
 mod recoverability;
@@ -41,17 +50,20 @@ mod web;
 
 use longshore_api::service::ProjectService;
 use longshore_api::types::*;
-use longshore_core::FormatLevel;
+use longshore_core::{FormatLevel, NodeId};
 use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{
-    self as model, Cause, DailyChange, Project, ProjectChange, ProjectError, ProjectInfo, ProjectReply,
+    self as model, Cause, DailyChange, HostState, Hosts, Project, ProjectChange, ProjectError, ProjectInfo,
+    ProjectReply,
 };
+use longshore_model::sessions::SessionInfo;
 
 pub(super) use self::automation::FollowedCommit;
 use super::keys::router_error;
 use super::operations::refused;
+use super::views::list_names;
 use super::{NodeApi, group_error};
 use crate::fleet::membership::formats::until_agreed;
 
@@ -65,6 +77,42 @@ fn conflict(message: String, hint: impl Into<String>) -> ApiError {
 
 fn no_project(name: &str) -> ApiError {
     ApiError::new(ErrorCode::NotFound, format!("there is no project {name:?}")).hint("longshore ls")
+}
+
+fn list_of(names: &[String]) -> String {
+    list_names(&Vec::from_iter(names.iter().map(String::as_str)))
+}
+
+/// Whether a host takes new work.
+fn is_ready(hosts: &Hosts, node: NodeId) -> bool {
+    hosts.state(node) == HostState::Ready
+}
+
+/// Whether a host or its engine does not respond.
+fn is_away(hosts: &Hosts, node: NodeId) -> bool {
+    matches!(hosts.state(node), HostState::Lost | HostState::Silent)
+}
+
+/// Stands for the policy's decision on a change that starts nothing, such as a stop. Such a change
+/// also goes through while the audit log is full.
+fn policy_for_stopping() -> PolicyResult {
+    PolicyResult { may_lack_event: true, ..PolicyResult::default() }
+}
+
+/// What to do after a change whose outcome is unknown. A second one-off run, restart or rollback
+/// would have an effect of its own, and other changes can be repeated.
+fn retry_hint(name: &SessionId, change: &ProjectChange) -> String {
+    match change {
+        ProjectChange::Daily(change) if matches!(**change, DailyChange::Run { .. }) => {
+            format!("see `longshore jobs {name}` before you try again")
+        }
+        ProjectChange::Deploy(new)
+            if new.provenance.as_ref().is_some_and(|from| from.cause != Cause::File) =>
+        {
+            format!("see `longshore history {name}` before you try again")
+        }
+        _ => "run the command again: that does no harm".to_owned(),
+    }
 }
 
 pub(super) fn project_error(name: &SessionId, error: ProjectError) -> ApiError {
@@ -118,12 +166,16 @@ impl ProjectService for NodeApi {
         let name: SessionId = name.parse().map_err(|_| no_project(&name))?;
         self.permit_in(Permission::Stop, &name).await?;
         let before = self.inspect_project(name.to_string()).await?;
-        let policy = PolicyResult { may_lack_event: true, ..PolicyResult::default() };
         let info = self.project_named(name.as_str()).await?;
+
+        // The record may go with the containers, so the owners of data and images are noted first.
         Box::pin(self.keep_owner(&info.project, removal.forget_data)).await?;
         Box::pin(self.claim_images_before_removal(&info.project)).await;
+
         let change = ProjectChange::Remove { forgets_data: removal.forget_data };
-        self.change_project(&name, change, policy).await?.map_err(|error| project_error(&name, error))?;
+        let reply = self.change_project(&name, change, policy_for_stopping()).await?;
+        reply.map_err(|error| project_error(&name, error))?;
+
         self.tell_hosts_of_one_offs(&info);
         self.release_names(name.as_str()).await;
         Ok(before)
@@ -169,41 +221,39 @@ impl NodeApi {
         self.router.project(&session).await.map_err(router_error)?.ok_or_else(|| no_project(name))
     }
 
+    /// The record of a project's backups and volumes, without the values that users store in it.
+    async fn session_without_values(&self, name: &SessionId) -> Result<Option<SessionInfo>, ApiError> {
+        let with_values = false;
+        self.session(name, with_values).await
+    }
+
+    /// Proposes a change to the project's group. The reply has the log's refusal, if there is one.
     async fn change_project(
         &self,
         name: &SessionId,
         change: ProjectChange,
         policy: PolicyResult,
     ) -> Result<ProjectReply, ApiError> {
-        let hint = match &change {
-            ProjectChange::Daily(change) if matches!(**change, DailyChange::Run { .. }) => {
-                format!("see `longshore jobs {name}` before you try again")
-            }
-            ProjectChange::Deploy(new)
-                if new.provenance.as_ref().is_some_and(|it| it.cause != Cause::File) =>
-            {
-                format!("see `longshore history {name}` before you try again")
-            }
-            _ => "run the command again: that does no harm".to_owned(),
-        };
+        let hint = retry_hint(name, &change);
         let by = self.requester(policy);
         self.open_session(name, &by).await?;
         if let ProjectChange::Deploy(new) = &change {
             Box::pin(self.reserve_caches(name, &new.services)).await?;
         }
+
         self.router.change_project(name, change, by).await.map_err(|error| {
-            match self.with_full_disks(router_error(error)) {
-                error if error.code == ErrorCode::OutcomeUnknown => error.hint(hint),
-                error => error,
-            }
+            let error = self.with_full_disks(router_error(error));
+            if error.code == ErrorCode::OutcomeUnknown { error.hint(hint) } else { error }
         })
     }
 
+    /// Waits until all nodes know stops, jobs and the history of projects.
     async fn until_daily_is_known(&self) -> Result<(), ApiError> {
         until_agreed(&self.core, FormatLevel::V0_18).await.map_err(group_error)
     }
 
-    /// The service with the client's present rights, and a project to which these allow a change.
+    /// Checks that the client has these permissions for a project. Returns the API with the
+    /// client's current rights, through which the change must go, and the project.
     pub(super) async fn to_change(
         &self,
         name: &str,
@@ -214,51 +264,56 @@ impl NodeApi {
         for need in needs {
             this.permit_in(*need, &session).await?;
         }
+
         this.until_daily_is_known().await?;
         let info = this.project_named(name).await?;
         if needs.contains(&Permission::Run) {
             this.linearize().await?;
-            if this.deployer(&session)?.limits.is_some() {
+            // A confined client must not start containers to which an admin has given the host.
+            if this.deployer(&session)?.is_confined() {
                 this.permit_takeover(&info.project).await?;
             }
         }
         Ok((this, info))
     }
 
-    /// `policy`: `None` if the change starts nothing.
+    /// Proposes a change between deploys, such as a stop or a one-off run. `policy` is `None` if
+    /// the change starts nothing.
     async fn change_daily(
         &self,
         name: &SessionId,
         change: DailyChange,
         policy: Option<PolicyResult>,
     ) -> Result<u64, ApiError> {
-        let policy = policy.unwrap_or(PolicyResult { may_lack_event: true, ..PolicyResult::default() });
+        let policy = policy.unwrap_or_else(policy_for_stopping);
         self.change_project(name, ProjectChange::Daily(Box::new(change)), policy)
             .await?
             .map_err(|error| project_error(name, error))
     }
 }
 
-/// The services and jobs with these names, or else all.
+/// The services and jobs with these names. No names mean all.
 fn chosen<'a>(project: &'a Project, names: &[String]) -> Result<Vec<&'a model::Service>, ApiError> {
     let name = &project.name;
     if project.services.is_empty() {
         return Err(conflict(format!("{name} has no services"), "deploy it with `longshore up`"));
     }
-    if let Some(unknown) = names.iter().find(|it| project.service(it).is_none()) {
-        let known = Vec::from_iter(project.services.iter().map(|it| it.name.as_str())).join(", ");
+    if let Some(unknown) = names.iter().find(|service| project.service(service).is_none()) {
+        let known = Vec::from_iter(project.services.iter().map(|service| service.name.as_str())).join(", ");
         return Err(ApiError::new(ErrorCode::NotFound, format!("{name} has no service {unknown:?}"))
             .hint(format!("it has {known}")));
     }
-    Ok(project.services.iter().filter(|it| names.is_empty() || names.contains(&it.name)).collect())
+    Ok(project.services.iter().filter(|service| names.is_empty() || names.contains(&service.name)).collect())
 }
 
-fn check_settled(Project { name, revision, phase, .. }: &Project) -> Result<(), ApiError> {
-    match phase.is_rolling() {
-        true => Err(conflict(
+/// Refuses a change while a deploy or its rollback is under way.
+fn check_settled(project: &Project) -> Result<(), ApiError> {
+    let Project { name, revision, phase, .. } = project;
+    if phase.is_rolling() {
+        return Err(conflict(
             format!("deploy {revision} of {name} is under way"),
             format!("`longshore ls {name}` shows what it waits for"),
-        )),
-        false => Ok(()),
+        ));
     }
+    Ok(())
 }

@@ -7,10 +7,10 @@ use longshore_core::{NodeId, Runtime};
 use longshore_model::container::VolumeSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::layers::ImageOrigin;
-use longshore_model::projects::{self as model, HostState, ProjectInfo};
+use longshore_model::projects::{self as model, ProjectInfo};
 use longshore_model::sessions::BEFORE_UPDATE;
 
-use super::conflict;
+use super::{conflict, is_ready};
 use crate::core::credentials::credentials_for;
 use crate::projects::DOCKER_HUB;
 use crate::service::NodeApi;
@@ -26,10 +26,12 @@ fn hub_lookups<'a>(services: impl Iterator<Item = &'a model::Service>) -> BTreeM
     let now_ms = Runtime::unix_time_ms();
     let mut all = BTreeMap::new();
     for service in services.filter(|service| service.container.image.registry() == DOCKER_HUB) {
-        let Some(schedule) = service.routine.update.as_ref().and_then(|it| it.schedule.as_ref()) else {
+        let Some(schedule) = service.routine.update.as_ref().and_then(|update| update.schedule.as_ref())
+        else {
             continue;
         };
         let count = schedule.after(now_ms).take_while(|ms| *ms < now_ms + HUB_WINDOW_MS).count();
+        // Services with the same tag share a lookup.
         let most = all.entry(service.container.unpinned().image).or_insert(0);
         *most = count.max(*most);
     }
@@ -43,7 +45,7 @@ impl NodeApi {
         info: &'a ProjectInfo,
         service: &model::Service,
     ) -> Option<&'a ImageReference> {
-        let before = info.project.service(&service.name).filter(|it| it.setup().build.is_none())?;
+        let before = info.project.service(&service.name).filter(|old| old.setup().build.is_none())?;
         let old = &before.container;
         let new = &service.container;
         let is_same_tag = old.is_pinned() && new.is_pinned() && old.unpinned().image == new.unpinned().image;
@@ -52,7 +54,8 @@ impl NodeApi {
         (is_same_tag && old.image != new.image && !is_pushed).then_some(&old.image)
     }
 
-    /// Whether `new` changes only the images of platforms on which the service does not run.
+    /// Whether the digest `new` changes only the images for platforms on which the service does not
+    /// run. The digest of a multi-platform tag changes with the image of any platform.
     pub(super) async fn changes_only_other_platforms(
         &self,
         info: &ProjectInfo,
@@ -61,10 +64,11 @@ impl NodeApi {
     ) -> bool {
         let copies = info.runs_of(&service.name).flat_map(|run| &run.copies);
         let nodes = copies.map(|copy| copy.node).filter(|node| self.core.is_alive(*node));
+        // One host for each architecture is enough.
         let by_platform: BTreeMap<_, NodeId> = self.core.group.with_state(|state| {
-            nodes
-                .filter_map(|node| Some((state.membership.get(node)?.engine_facts()?.arch.clone(), node)))
-                .collect()
+            let with_arch =
+                |node: NodeId| Some((state.membership.get(node)?.engine_facts()?.arch.clone(), node));
+            nodes.filter_map(with_arch).collect()
         });
         for node in by_platform.values() {
             if !self.work.projects.is_same_image(*node, service.container.image.clone(), new.clone()).await {
@@ -85,20 +89,24 @@ impl NodeApi {
         futures_util::future::join_all(Vec::from_iter(services.iter_mut().map(check))).await;
     }
 
-    /// A service whose data a newer image is about to get.
-    pub(super) fn renewed_with_data(
+    /// The first service with data that is about to get a newer image of its tag, and that wants a
+    /// recovery point before that.
+    pub(super) fn service_that_needs_point(
         &self,
         services: &[model::Service],
         info: &ProjectInfo,
     ) -> Option<String> {
-        let has_data =
-            |service: &&model::Service| info.runs_of(&service.name).any(|run| !run.volumes().is_empty());
-        let wants_point =
-            |service: &&model::Service| service.routine.update.as_ref().is_none_or(|it| !it.skips_point);
-        let is_renewed = |service: &&model::Service| self.outdated_image(info, service).is_some();
-        Some(services.iter().filter(has_data).filter(wants_point).find(is_renewed)?.name.clone())
+        for service in services {
+            let has_data = info.runs_of(&service.name).any(|run| !run.volumes().is_empty());
+            let wants_point = service.routine.update.as_ref().is_none_or(|update| !update.skips_point);
+            if has_data && wants_point && self.outdated_image(info, service).is_some() {
+                return Some(service.name.clone());
+            }
+        }
+        None
     }
 
+    /// Whether the project's host can read all its volumes for a recovery point.
     pub(super) async fn can_take_a_point(&self, info: &ProjectInfo) -> bool {
         let projects = &self.work.projects;
         let Some(home) = info.project.home else { return false };
@@ -109,10 +117,10 @@ impl NodeApi {
             volume.options.is_empty() && volume.driver.as_deref().is_none_or(|driver| driver == "local")
         };
         let has_plain_volumes = setups.flat_map(|setup| &setup.volumes).all(is_plain);
-        projects.hosts().state(home) == HostState::Ready && has_plain_volumes && !is_rootless
+        is_ready(&projects.hosts(), home) && has_plain_volumes && !is_rootless
     }
 
-    /// Returns the id of its job.
+    /// Begins the recovery point that precedes a newer image. Returns the id of its job.
     pub(super) async fn begin_point_before_update(
         &self,
         info: &ProjectInfo,
@@ -123,31 +131,32 @@ impl NodeApi {
     }
 
     /// A note if the schedules of the fleet would use up its pulls from Docker Hub.
-    pub(super) fn hub_note(
+    pub(super) fn docker_hub_note(
         &self,
         name: &str,
         services: &[model::Service],
         all: &[ProjectInfo],
     ) -> Option<String> {
+        // A project without such schedules gets no note. Any of its tags finds the login.
         let (tag, _) = hub_lookups(services.iter()).pop_first()?;
         let others = all.iter().filter(|info| info.project.name.as_str() != name);
         let of_the_fleet = others.flat_map(|info| &info.project.services).chain(services);
         let count: usize = hub_lookups(of_the_fleet).values().sum();
+
         let has_login = self.core.group.with_state(|state| credentials_for(state, &tag).is_some());
-        let (most, with) = if has_login {
-            (HUB_PULLS_WITH_A_LOGIN_MAX, "a free account")
-        } else {
-            (HUB_PULLS_MAX, "no login")
-        };
-        (count > most).then(|| {
-            format!(
-                "the schedules of `update` ask Docker Hub {count} times in 6 hours, and it allows {most} pulls \
-                 with {with}; check less often"
-            )
-        })
+        let limit = if has_login { HUB_PULLS_WITH_A_LOGIN_MAX } else { HUB_PULLS_MAX };
+        if count <= limit {
+            return None;
+        }
+        let account = if has_login { "a free account" } else { "no login" };
+        Some(format!(
+            "the schedules of `update` ask Docker Hub {count} times in 6 hours, and it allows {limit} pulls \
+             with {account}; check less often"
+        ))
     }
 }
 
+/// The hint for an update that cannot get its recovery point.
 pub(super) const WITHOUT_POINT: &str =
     "to update without a point, set `x-longshore: {update: {point: false}}`, or pass --no-point";
 

@@ -7,67 +7,91 @@ use longshore_model::container::{ContainerSpec, NetworkSpec};
 use longshore_model::operations::placement::PlacementConstraints;
 use longshore_model::projects::{Copies, Neighbour, ProjectInfo, Service};
 
-use super::changes::{blindness, names_other, numbered_name};
+use super::changes::{names_other, numbered_name, why_no_remote_names};
 
-fn shared_network<'a>(a: &'a Service, b: &Service) -> Option<&'a String> {
-    a.networks().find(|name| a.name != b.name && b.networks().any(|other| other == *name))
+/// Whether two different services are on one network.
+fn share_a_network(a: &Service, b: &Service) -> bool {
+    a.name != b.name && a.networks().any(|name| b.networks().any(|other| other == name))
 }
 
-/// Why a service and one on its networks would not find each other across hosts.
-fn separation(service: &Service, all: &[Service]) -> Option<String> {
-    let mut near = all.iter().filter(|other| shared_network(service, other).is_some());
-    let numbered = |other| numbered_name(service, other).or_else(|| numbered_name(other, service));
-    if let Some(name) = all.iter().find_map(numbered) {
-        return Some(format!("the name {name} works on one host only"));
+/// Why a service and another one of `all` would not find each other across hosts.
+fn why_names_would_fail(service: &Service, all: &[Service]) -> Option<String> {
+    for other in all {
+        if let Some(name) = numbered_name(service, other).or_else(|| numbered_name(other, service)) {
+            return Some(format!("the name {name} works on one host only"));
+        }
     }
-    near.find_map(|other| {
-        let (blind, why) = [service, other].into_iter().find_map(|it| Some((it, blindness(it)?)))?;
-        Some(format!("{} {why}", blind.name))
-    })
+    for other in all.iter().filter(|other| share_a_network(service, other)) {
+        for client in [service, other] {
+            if let Some(why) = why_no_remote_names(client) {
+                return Some(format!("{} {why}", client.name));
+            }
+        }
+    }
+    None
 }
 
 /// A network of a service that other projects use, or that is meant for them.
 fn public_network<'a>(service: &'a Service, others: &[Neighbour]) -> Option<&'a String> {
-    let networks = service.setup().networks.iter().filter(|it| !it.aliases.is_empty()).map(|it| &it.network);
-    let is_public =
-        |it: &&NetworkSpec| it.is_external || others.iter().any(|other| other.networks.contains(&it.name));
-    networks.filter(is_public).map(|it| &it.name).next()
-}
-
-fn can_share_a_host(service: &Service) -> bool {
-    matches!(service.copies, Copies::Replicas(count) if count <= 1 || !service.has_host_port())
-}
-
-/// Keeps the containers that could not be found on other hosts on the project's host, and returns
-/// notes about that. `others`: the other projects.
-pub(super) fn keep_together(services: &mut [Service], others: &[Neighbour]) -> Vec<String> {
-    services.iter_mut().for_each(|service| *service.stays_home = Some(false));
-    let reason = |service: &Service| {
-        let public = public_network(service, others).map(|name| format!("the network {name} ends there"));
-        public.or_else(|| separation(service, services)).filter(|_| can_share_a_host(service))
+    // Only Docker's own networks, such as `bridge`, give a service no aliases.
+    let attachments = service.setup().networks.iter().filter(|attachment| !attachment.aliases.is_empty());
+    let is_public = |network: &&NetworkSpec| {
+        network.is_external || others.iter().any(|other| other.networks.contains(&network.name))
     };
-    let reasons: Vec<_> = services.iter().map(|it| (reason(it), it.is_spread(services))).collect();
+    let network = attachments.map(|attachment| &attachment.network).find(is_public)?;
+    Some(&network.name)
+}
+
+/// Why all containers of a service must run on the project's host. `None`: they may spread.
+fn why_to_stay_home(service: &Service, all: &[Service], others: &[Neighbour]) -> Option<String> {
+    let fits_on_one_host =
+        matches!(service.copies, Copies::Replicas(count) if count <= 1 || !service.has_host_port());
+    if !fits_on_one_host {
+        return None;
+    }
+    match public_network(service, others) {
+        Some(name) => Some(format!("the network {name} ends there")),
+        None => why_names_would_fail(service, all),
+    }
+}
+
+/// Keeps those containers on the project's host that others could not find on another host.
+/// Returns a note for each service that would otherwise spread. `others`: the other projects.
+pub(super) fn keep_together(services: &mut [Service], others: &[Neighbour]) -> Vec<String> {
+    // `is_spread` must not see the decision of an earlier deploy.
+    for service in services.iter_mut() {
+        *service.stays_home = Some(false);
+    }
+    let reasons = Vec::from_iter(services.iter().map(|service| why_to_stay_home(service, services, others)));
+
     let mut notes = Vec::new();
-    for (service, (reason, is_spread)) in services.iter_mut().zip(reasons) {
+    for (service, reason) in services.iter().zip(&reasons) {
+        if let Some(why) = reason
+            && service.is_spread(services)
+        {
+            notes.push(format!("{} stays on the project's host, since {why}", service.name));
+        }
+    }
+    for (service, reason) in services.iter_mut().zip(&reasons) {
         *service.stays_home = Some(reason.is_some());
-        let reason = reason.filter(|_| is_spread);
-        notes.extend(reason.map(|why| format!("{} stays on the project's host, since {why}", service.name)));
     }
     notes
 }
 
-/// Refuses a service that addresses one which it may not find on its host.
-pub(super) fn check_names(services: &[Service]) -> Result<(), ApiError> {
-    let is_everywhere =
-        |it: &Service| it.copies == Copies::Global && it.places == PlacementConstraints::default();
-    for (client, why) in services.iter().filter_map(|it| Some((it, blindness(it)?))) {
-        let may_be_far = |other: &&Service| {
-            let is_together = !client.is_spread(services) && !other.is_spread(services);
-            shared_network(client, other).is_some() && !is_together && !is_everywhere(other)
+/// Refuses a service that resolves only names on its own host, and that addresses a service which
+/// may run on another one.
+pub(super) fn check_names_resolve(services: &[Service]) -> Result<(), ApiError> {
+    for client in services {
+        let Some(why) = why_no_remote_names(client) else { continue };
+        let may_be_remote = |other: &&Service| {
+            let are_both_at_home = !client.is_spread(services) && !other.is_spread(services);
+            let is_everywhere =
+                other.copies == Copies::Global && other.places == PlacementConstraints::default();
+            share_a_network(client, other) && !are_both_at_home && !is_everywhere
         };
-        if let Some(far) = services.iter().filter(may_be_far).find(|other| names_other(client, other)) {
+        if let Some(remote) = services.iter().filter(may_be_remote).find(|other| names_other(client, other)) {
             let message =
-                format!("service {} would not find {} on another host: it {why}", client.name, far.name);
+                format!("service {} would not find {} on another host: it {why}", client.name, remote.name);
             return Err(ApiError::new(ErrorCode::Invalid, message).hint(
                 "change that, or let both run on one host: without `mode: global`, and with one replica",
             ));
@@ -76,25 +100,40 @@ pub(super) fn check_names(services: &[Service]) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn containers(known: Option<&ProjectInfo>) -> impl Iterator<Item = &ContainerSpec> {
+fn present_containers(known: Option<&ProjectInfo>) -> impl Iterator<Item = &ContainerSpec> {
     known.into_iter().flat_map(|info| &info.runs).map(|run| &run.spec.container)
 }
 
-/// Lets the old containers of a service end first where two versions would confuse its clients.
-pub(super) fn choose_orders(services: &mut [Service], known: Option<&ProjectInfo>, others: &[Neighbour]) {
-    // Such a client gets no stable addresses. Docker gives a freed address to the next container.
-    let attachments = services.iter().flat_map(|it| &it.setup().networks);
-    let with_fixed: BTreeSet<String> =
-        attachments.filter(|it| it.ipv4.is_some()).map(|it| it.network.name.clone()).collect();
-    for service in services.iter_mut().filter(|it| it.update.stops_first.is_none()) {
-        let labels = |container: &ContainerSpec| container.clone().without_marks().labels;
-        let mut old =
-            containers(known).filter(|it| it.service.as_ref().is_some_and(|it| it.service == service.name));
-        // Traefik drops a router that two containers define differently.
-        if public_network(service, others).is_some() && old.any(|it| labels(it) != labels(&service.container))
-        {
-            (service.update.stops_first, service.update.parallelism) = (Some(true), 0);
-        } else if service.networks().any(|name| with_fixed.contains(name)) {
+/// Whether a present container of the service has other labels than its new ones will.
+fn changes_labels(service: &Service, known: Option<&ProjectInfo>) -> bool {
+    let labels = |container: &ContainerSpec| container.clone().without_marks().labels;
+    let is_own = |container: &&ContainerSpec| {
+        container.service.as_ref().is_some_and(|setup| setup.service == service.name)
+    };
+    present_containers(known).filter(is_own).any(|old| labels(old) != labels(&service.container))
+}
+
+/// Lets the old containers of a service stop before the new ones start, where two versions at once
+/// would confuse its clients. An order that the file has chosen stays.
+pub(super) fn choose_update_orders(
+    services: &mut [Service],
+    known: Option<&ProjectInfo>,
+    others: &[Neighbour],
+) {
+    let attachments = services.iter().flat_map(|service| &service.setup().networks);
+    let with_fixed_addresses: BTreeSet<String> = attachments
+        .filter(|attachment| attachment.ipv4.is_some())
+        .map(|attachment| attachment.network.name.clone())
+        .collect();
+
+    for service in services.iter_mut().filter(|service| service.update.stops_first.is_none()) {
+        if public_network(service, others).is_some() && changes_labels(service, known) {
+            // Traefik drops a router that two containers define differently, so all stop at once.
+            service.update.stops_first = Some(true);
+            service.update.parallelism = 0;
+        } else if service.networks().any(|name| with_fixed_addresses.contains(name)) {
+            // Clients on such a network get no stable addresses from the fleet. But Docker gives a
+            // freed address to the next container.
             service.update.stops_first = Some(true);
         }
     }
@@ -102,32 +141,44 @@ pub(super) fn choose_orders(services: &mut [Service], known: Option<&ProjectInfo
 
 /// A network with other settings is created anew. Refuses that while containers are on it that the
 /// deploy does not replace, and returns notes otherwise.
-pub(super) fn check_settings(
+pub(super) fn check_changed_settings(
     services: &[Service],
     known: Option<&ProjectInfo>,
     others: &[Neighbour],
 ) -> Result<BTreeSet<String>, ApiError> {
-    let used = || containers(known).flat_map(|it| &it.service).flat_map(|it| &it.networks);
-    let wanted = services.iter().flat_map(|it| &it.setup().networks).map(|it| &it.network);
-    let note = |new: &NetworkSpec| {
-        let name = &new.name;
-        let keeps_it = |it: &&Service| it.setup().networks.iter().any(|old| new.replaces(&old.network));
-        let (user, hint) =
-            match (services.iter().find(keeps_it), others.iter().find(|it| it.networks.contains(name))) {
-                (Some(service), _) => {
-                    (format!("the service {}", service.name), "deploy all services, or use --prune")
-                }
-                (_, Some(project)) => {
-                    (format!("the project {}", project.name), "give the network another `name`")
-                }
-                _ => {
-                    return Ok(format!(
-                        "the network {name} is created anew, so all its containers stop first"
-                    ));
-                }
-            };
+    let present_setups = present_containers(known).flat_map(|container| &container.service);
+    let present = Vec::from_iter(present_setups.flat_map(|setup| &setup.networks));
+
+    let mut notes = BTreeSet::new();
+    for attachment in services.iter().flat_map(|service| &service.setup().networks) {
+        let new = &attachment.network;
+        if present.iter().any(|old| new.replaces(&old.network)) {
+            refuse_other_users(new, services, others)?;
+            notes.insert(format!(
+                "the network {} is created anew, so all its containers stop first",
+                new.name
+            ));
+        }
+    }
+    Ok(notes)
+}
+
+/// Refuses to create a network anew while a service keeps its old settings, or another project is
+/// on it.
+fn refuse_other_users(new: &NetworkSpec, services: &[Service], others: &[Neighbour]) -> Result<(), ApiError> {
+    let name = &new.name;
+    let refusal = |user: String, hint: &str| {
         let message = format!("the settings of the network {name} cannot change while {user} is on it");
-        Err(ApiError::new(ErrorCode::Conflict, message).hint(hint))
+        ApiError::new(ErrorCode::Conflict, message).hint(hint)
     };
-    wanted.filter(|new| used().any(|old| new.replaces(&old.network))).map(note).collect()
+
+    let keeps_old =
+        |service: &&Service| service.setup().networks.iter().any(|old| new.replaces(&old.network));
+    if let Some(service) = services.iter().find(keeps_old) {
+        return Err(refusal(format!("the service {}", service.name), "deploy all services, or use --prune"));
+    }
+    if let Some(project) = others.iter().find(|project| project.networks.contains(name)) {
+        return Err(refusal(format!("the project {}", project.name), "give the network another `name`"));
+    }
+    Ok(())
 }

@@ -7,64 +7,110 @@ use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{self as model, *};
 
 use super::data_notes::OnDataNotes;
-use super::deploying::{check_pinned, check_unique};
+use super::deploy_checks::{check_pinned, check_unique};
 use super::secrets::secret_mount;
 use super::{changes, check_settled, chosen, conflict, isolation, networks, project_error, shared_networks};
 use crate::core::credentials::keep_sealed;
 use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
-/// The present services, of which a deploy only includes these and those that restart with them.
-pub(super) fn including(info: &ProjectInfo, names: &BTreeSet<&String>) -> Vec<model::Service> {
+/// The present services of a project, for a deploy that leaves all alone except those in `names`
+/// and those that restart with them.
+pub(super) fn services_for_redeploy(info: &ProjectInfo, names: &BTreeSet<&String>) -> Vec<model::Service> {
     let mut services = info.project.services.clone();
     for service in &mut services {
-        let follows = service.ties.restarts_with.iter().chain(&service.shares).any(|it| names.contains(it));
-        let is_included =
-            names.contains(&service.name) || follows && !info.project.is_stopped(service, &info.runs);
-        service.container.service.iter_mut().for_each(|setup| setup.compose.is_left_alone = !is_included);
+        let restarts_along =
+            service.ties.restarts_with.iter().chain(&service.shares).any(|other| names.contains(other));
+        let is_included = names.contains(&service.name)
+            || (restarts_along && !info.project.is_stopped(service, &info.runs));
+        if let Some(setup) = &mut service.container.service {
+            setup.compose.is_left_alone = !is_included;
+        }
     }
     services
 }
 
-/// Gives an earlier service what a rollback leaves as it is: its restarts, and where its data is.
-fn keep_present(service: &mut model::Service, project: &Project) {
+/// Gives a service of an earlier deploy what a rollback leaves as it is today.
+fn keep_present_state(service: &mut model::Service, project: &Project) {
     let Some(setup) = service.container.service.as_deref_mut() else { return };
     setup.compose.is_left_alone = false;
     *setup.compose.is_login_refused = false;
-    setup.compose.recreated = project.service(&service.name).map_or(0, |it| it.setup().compose.recreated);
+    // A restart counts for the version. Undoing it would replace containers that have not changed.
+    setup.compose.recreated = project.service(&service.name).map_or(0, |now| now.setup().compose.recreated);
+
+    // A rollback brings back the user's files, but data stays where and as it is.
     for source in &mut setup.data.sources {
-        let mut present = project.services.iter().flat_map(|it| &it.setup().data.sources);
-        if let Some(now) = present
-            .find(|it| it.path == source.path)
-            .filter(|it| it.is_data || *it.only_adds || it.in_place != source.in_place)
-        {
+        let mut present = project.services.iter().flat_map(|service| &service.setup().data.sources);
+        let Some(now) = present.find(|now| now.path == source.path) else { continue };
+        if now.is_data || *now.only_adds || now.in_place != source.in_place {
             source.clone_from(now);
         }
     }
 }
 
-fn target_of(project: &Project, to: Option<u64>) -> Result<&DeployEntry, ApiError> {
+/// The deploy to which a rollback returns: the one with the number `to`, or else the last good one
+/// that differs from the present one.
+fn rollback_target(project: &Project, to: Option<u64>) -> Result<&DeployEntry, ApiError> {
     let name = &project.name;
-    let why = match to.map(|number| (number, project.deploy_entry(number))) {
-        None => match project.deploy_before() {
-            Some(entry) => return Ok(entry),
-            None if project.is_from_a_restore() && !project.daily.deploys.is_empty() => {
-                format!("the services of {name} are from a restore; say to which deploy they should return")
-            }
-            None => format!("{name} has no earlier good deploy that differs from the present one"),
-        },
-        Some((_, Some(entry))) if project.can_return_to(entry) => return Ok(entry),
-        Some((number, Some(entry))) if entry.ended != Some(Phase::Deployed) => {
+    let refusal = |why: String| conflict(why, format!("longshore history {name}"));
+
+    let Some(number) = to else {
+        if let Some(entry) = project.deploy_before() {
+            return Ok(entry);
+        }
+        let why = if project.is_from_a_restore() && !project.daily.deploys.is_empty() {
+            format!("the services of {name} are from a restore; say to which deploy they should return")
+        } else {
+            format!("{name} has no earlier good deploy that differs from the present one")
+        };
+        return Err(refusal(why));
+    };
+
+    let why = match project.deploy_entry(number) {
+        Some(entry) if project.can_return_to(entry) => return Ok(entry),
+        Some(entry) if entry.ended != Some(Phase::Deployed) => {
             format!("deploy {number} of {name} did not succeed")
         }
-        Some((number, _)) if number == 0 || number > project.revision => {
-            format!("{name} has no deploy {number}")
-        }
-        Some((number, _)) => {
-            format!("deploy {number} of {name} is not kept; only the last {RELEASES_MAX} good ones are")
-        }
+        _ if number == 0 || number > project.revision => format!("{name} has no deploy {number}"),
+        _ => format!("deploy {number} of {name} is not kept; only the last {RELEASES_MAX} good ones are"),
     };
-    Err(conflict(why, format!("longshore history {name}")))
+    Err(refusal(why))
+}
+
+/// Whether a service only had to run once, like a migration. Restarting all services skips it.
+fn has_done_its_work(info: &ProjectInfo, service: &model::Service) -> bool {
+    let project = &info.project;
+    let is_done = project.completed.contains(&service.version())
+        || info.runs_of(&service.name).any(|run| project.is_done(run));
+    project.is_job(&service.name) || (is_done && !service.has_ports())
+}
+
+/// The names of the services that a restart is for. No `names` mean all long-running ones.
+fn services_to_restart<'a>(
+    info: &'a ProjectInfo,
+    names: &[String],
+) -> Result<BTreeSet<&'a String>, ApiError> {
+    let name = &info.project.name;
+    let are_named = !names.is_empty();
+
+    let mut meant = BTreeSet::new();
+    for service in chosen(&info.project, names)? {
+        if service.is_on_demand() {
+            if are_named {
+                let job = &service.name;
+                return Err(conflict(
+                    format!("{job} is a job"),
+                    format!("longshore deploy run {name} {job}"),
+                ));
+            }
+        } else if service.has_replicas() && (are_named || !has_done_its_work(info, service)) {
+            meant.insert(&service.name);
+        }
+    }
+    if meant.is_empty() {
+        return Err(conflict(format!("{name} has no container to restart"), format!("longshore ls {name}")));
+    }
+    Ok(meant)
 }
 
 impl NodeApi {
@@ -74,13 +120,19 @@ impl NodeApi {
         name: &SessionId,
         services: Vec<model::Service>,
     ) -> Result<PolicyResult, ApiError> {
-        let as_asked =
-            services.iter().map(|it| model::Service { container: it.container.unpinned(), ..it.clone() });
-        let (policy, must_pin) = self.authorize_services(name, &Vec::from_iter(as_asked)).await?;
-        check_pinned(&services, &must_pin).map(|()| policy)
+        // The policy decides on the tags that the user wrote, and not on their digests.
+        let with_tag = |service: &model::Service| model::Service {
+            container: service.container.unpinned(),
+            ..service.clone()
+        };
+        let with_tags = Vec::from_iter(services.iter().map(with_tag));
+        let authorization = self.authorize_services(name, &with_tags).await?;
+        check_pinned(&services, &authorization.must_pin)?;
+        Ok(authorization.policy)
     }
 
-    /// `new` has the services, and may have other settings.
+    /// Commits `new` as the next deploy of a project. The caller has filled in the services, and
+    /// any settings that change.
     async fn put_on_record(
         &self,
         info: &ProjectInfo,
@@ -88,21 +140,29 @@ impl NodeApi {
         cause: Cause,
         policy: PolicyResult,
     ) -> Result<DeployView, ApiError> {
-        let (project, name) = (&info.project, &info.project.name);
+        let project = &info.project;
+        let name = &project.name;
         set_versions(&mut new.services);
-        let mut changes = changes::changes_of(
-            new.services.iter().filter(|it| !it.setup().compose.is_left_alone),
-            Some(info),
-        );
-        let removed = project.services.iter().filter(|old| new.services.iter().all(|it| it.name != old.name));
-        changes.extend(removed.map(|it| ServiceChangeView {
-            service: it.name.clone(),
-            change: ServiceChange::Removed,
-            details: Vec::new(),
-        }));
-        (new.after, new.origin, *new.is_of_0_15) = (project.revision, project.origin.clone(), true);
+
+        let mut changes = changes::changes_of(&new.services, Some(info));
+        for old in &project.services {
+            if new.services.iter().all(|service| service.name != old.name) {
+                let service = old.name.clone();
+                changes.push(ServiceChangeView {
+                    service,
+                    change: ServiceChange::Removed,
+                    details: Vec::new(),
+                });
+            }
+        }
+
+        new.after = project.revision;
+        new.origin.clone_from(&project.origin);
+        *new.is_of_0_15 = true;
         new.secrets_revision = new.secrets_revision.max(project.secrets_revision);
         *new.provenance = Some(Provenance { cause, by: Some(self.principal()), ..Provenance::default() });
+
+        // The record must know the containers' latest writes before these are replaced.
         self.tend_project(name).await;
         let revision = Box::pin(self.change_project(name, ProjectChange::Deploy(Box::new(new)), policy))
             .await?
@@ -123,83 +183,64 @@ impl NodeApi {
         services: Vec<model::Service>,
         cause: Cause,
     ) -> Result<DeployView, ApiError> {
-        let included = services.iter().filter(|it| !it.setup().compose.is_left_alone).cloned().collect();
+        let included =
+            services.iter().filter(|service| !service.setup().compose.is_left_alone).cloned().collect();
         let policy = self.authorize_deployed(&info.project.name, included).await?;
         self.put_on_record(info, Deployment { services, ..Deployment::default() }, cause, policy).await
     }
 
+    /// Replaces the containers of services by equal ones. As a deploy, that passes the health gate.
     pub(super) async fn begin_restart(
         &self,
         info: &ProjectInfo,
         names: &[String],
     ) -> Result<DeployView, ApiError> {
-        let (project, name) = (&info.project, &info.project.name);
-        check_settled(project)?;
-        let has_done_its_work = |it: &model::Service| {
-            let is_done = project.completed.contains(&it.version())
-                || info.runs_of(&it.name).any(|run| project.is_done(run));
-            project.is_job(&it.name) || is_done && !it.has_ports()
-        };
-        let (jobs, mut meant): (Vec<_>, Vec<_>) =
-            chosen(project, names)?.into_iter().partition(|it| it.is_on_demand());
-        if let Some(job) = jobs.first().filter(|_| !names.is_empty()) {
-            return Err(conflict(
-                format!("{} is a job", job.name),
-                format!("longshore deploy run {name} {}", job.name),
-            ));
-        }
-        meant.retain(|it| it.has_replicas() && (!names.is_empty() || !has_done_its_work(it)));
-        if meant.is_empty() {
-            return Err(conflict(
-                format!("{name} has no container to restart"),
-                format!("longshore ls {name}"),
-            ));
-        }
-        let meant = BTreeSet::from_iter(meant.iter().map(|it| &it.name));
-        let mut services = including(info, &meant);
-        for service in services.iter_mut().filter(|it| meant.contains(&it.name)) {
-            service
-                .container
-                .service
-                .iter_mut()
-                .for_each(|setup| setup.compose.recreated = project.revision + 1);
+        check_settled(&info.project)?;
+        let meant = services_to_restart(info, names)?;
+
+        let mut services = services_for_redeploy(info, &meant);
+        for service in &mut services {
+            if meant.contains(&service.name)
+                && let Some(setup) = &mut service.container.service
+            {
+                // This gives the service a new version, and so new containers.
+                setup.compose.recreated = info.project.revision + 1;
+            }
         }
         self.redeploy(info, services, Cause::Restart).await
     }
 
+    /// Deploys the services of an earlier deploy again. The data stays as it is.
     pub(super) async fn begin_rollback(
         &self,
         info: &ProjectInfo,
         to: Option<u64>,
         on_data_notes: OnDataNotes,
     ) -> Result<DeployAttempt, ApiError> {
-        let (project, name) = (&info.project, &info.project.name);
-        let to = target_of(project, to)?.revision;
-        let release = self.router.release(name, to).await.map_err(router_error)?;
-        let Release { mut services, patience, .. } =
-            *release.ok_or_else(|| project_error(name, ProjectError::Outdated))?;
-        services.iter_mut().for_each(|service| keep_present(service, project));
-        let secrets_revision = self.renew_secrets(&mut services, project)?;
+        let project = &info.project;
+        let name = &project.name;
+        let to = rollback_target(project, to)?.revision;
+        let mut new = self.earlier_deployment(project, to).await?;
+
         let all = self.router.projects().await.map_err(router_error)?;
-        self.check_earlier(&mut services, info, &all).await?;
-        let policy = self.authorize_deployed(name, services.clone()).await?;
-        let new = Deployment {
-            services,
-            secrets_revision,
-            patience: Some(patience).into(),
-            ..Deployment::default()
-        };
+        self.check_earlier(&mut new.services, info, &all).await?;
+        let policy = self.authorize_deployed(name, new.services.clone()).await?;
+
         let mut notes = self.rollback_notes(project, to).await?;
-        // The earlier deploy does not know what its containers have written since.
+        // The earlier deploy does not know which folders its containers have written to since.
         let mut with_stores = new.clone();
-        with_stores.services.iter_mut().for_each(|service| project.stores.give_to(service));
-        let beginnings = Box::pin(self.beginnings_of_deploy(name, Some(project), &with_stores, &[])).await?;
-        let data_notes = self.data_notes(Some(project), &with_stores, &beginnings);
+        for service in &mut with_stores.services {
+            project.stores.give_to(service);
+        }
+        let fresh_volumes =
+            Box::pin(self.fresh_volumes_of_deploy(name, Some(project), &with_stores, &[])).await?;
+        let data_notes = self.data_notes(Some(project), &with_stores, &fresh_volumes);
         notes.extend(data_notes.iter().cloned());
 
-        let stops = on_data_notes.stops_at(&data_notes);
-        notes.extend(Box::pin(self.claim_names(name, &new.services, &all, stops)).await?);
-        if stops {
+        // Nothing is changed before this line.
+        let is_dry = on_data_notes.stops_at(&data_notes);
+        notes.extend(Box::pin(self.claim_names(name, &new.services, &all, is_dry)).await?);
+        if is_dry {
             let unchanged = DeployView {
                 project: name.to_string(),
                 revision: project.revision,
@@ -209,16 +250,34 @@ impl NodeApi {
             };
             return Ok(DeployAttempt::new(unchanged, data_notes));
         }
-        self.pin_last_points(name, beginnings).await?;
+        self.pin_last_points(name, &fresh_volumes).await?;
         let begun = self.put_on_record(info, new, Cause::Rollback { to }, policy).await?;
         Ok(DeployAttempt::new(DeployView { notes, ..begun }, data_notes))
+    }
+
+    /// The services and settings of the deploy `revision`, with today's data folders and secrets.
+    async fn earlier_deployment(&self, project: &Project, revision: u64) -> Result<Deployment, ApiError> {
+        let name = &project.name;
+        let release = self.router.release(name, revision).await.map_err(router_error)?;
+        let Release { mut services, patience, .. } =
+            *release.ok_or_else(|| project_error(name, ProjectError::Outdated))?;
+        for service in &mut services {
+            keep_present_state(service, project);
+        }
+        let secrets_revision = self.renew_secrets(&mut services, project)?;
+        Ok(Deployment {
+            services,
+            secrets_revision,
+            patience: Some(patience).into(),
+            ..Deployment::default()
+        })
     }
 
     /// Gives services the present values of the fleet's secrets, and returns the revision of these.
     fn renew_secrets(&self, services: &mut [model::Service], project: &Project) -> Result<u64, ApiError> {
         self.core.group.with_state(|state| {
-            let setups = services.iter_mut().filter_map(|it| it.container.service.as_deref_mut());
-            for mount in setups.flat_map(|setup| &mut setup.secrets).filter(|it| it.is_external) {
+            let setups = services.iter_mut().filter_map(|service| service.container.service.as_deref_mut());
+            for mount in setups.flat_map(|setup| &mut setup.secrets).filter(|mount| mount.is_external) {
                 let asked = ServiceSecret { name: mount.name.clone(), ..ServiceSecret::default() };
                 mount.sealed = secret_mount(state, project.name.as_str(), &asked)?.sealed;
             }
@@ -227,41 +286,49 @@ impl NodeApi {
         })
     }
 
-    /// Repeats those checks of a deploy whose results depend on the client, or on the fleet of today.
+    /// Repeats, for the services of an earlier deploy, those checks whose results depend on the
+    /// client or on the fleet of today.
     async fn check_earlier(
         &self,
         services: &mut [model::Service],
         info: &ProjectInfo,
         all: &[ProjectInfo],
     ) -> Result<(), ApiError> {
-        let (project, name) = (&info.project, &info.project.name);
+        let project = &info.project;
+        let name = &project.name;
         let deployer = self.deployer(name)?;
         self.mark_services(&deployer, services, Some(project));
-        if deployer.limits.is_some() {
+        if deployer.is_confined() {
             self.confine_services(name, services, all).await?;
         }
-        isolation::check_names(name, services, all)?;
+
+        // Other projects may have taken names and ports since.
+        isolation::refuse_taken_names(name, services, all)?;
         check_unique(name, services, all)?;
         model::keep_replicas(Some(project), services);
-        let others = shared_networks::others(name, all);
+
+        let others = shared_networks::other_projects(name, all);
+        networks::check_changed_settings(services, Some(info), &others)?;
+        networks::choose_update_orders(services, Some(info), &others);
+
+        // The project may have moved since, without the data of a service that returns now.
         let pins = services.iter().flat_map(model::Service::pins).collect();
-        networks::check_settings(services, Some(info), &others)?;
-        networks::choose_orders(services, Some(info), &others);
         self.refuse_scattered_data(project, &pins, &DeployRequest::default(), &self.work.projects.hosts())
     }
 
+    /// Tells the user what a rollback to the deploy `to` does, and what it leaves as it is.
     async fn rollback_notes(&self, project: &Project, to: u64) -> Result<Vec<String>, ApiError> {
-        let (name, automation) = (&project.name, &project.daily.automation);
+        let name = &project.name;
         let mut notes = vec![format!("{name} returns to the services of deploy {to}")];
-        if let Some(undone) =
-            project.daily.deploys.iter().find(|it| it.revision > to && !project.data.is_empty())
+
+        let first_undone = project.daily.deploys.iter().find(|entry| entry.revision > to);
+        if let Some(undone) = first_undone
+            && !project.data.is_empty()
         {
-            let points = self.session(name, false).await?.map(|it| it.session.points).unwrap_or_default();
-            let before = points
-                .iter()
-                .filter(|it| it.unix_ms <= undone.unix_ms && !it.is_damaged)
-                .max_by_key(|it| it.unix_ms);
-            notes.push(match before {
+            let info = self.session_without_values(name).await?;
+            let points = info.map(|info| info.session.points).unwrap_or_default();
+            let usable = points.iter().filter(|point| point.unix_ms <= undone.unix_ms && !point.is_damaged);
+            notes.push(match usable.max_by_key(|point| point.unix_ms) {
                 Some(point) => format!(
                     "its data stays; `longshore point restore {}` brings back that from before deploy {}",
                     point.id, undone.revision
@@ -271,8 +338,11 @@ impl NodeApi {
                 }
             });
         }
-        let is_automatic = automation.git.is_some() || !automation.tags.is_empty();
-        notes.extend(is_automatic.then(|| format!("automatic deploys wait for `longshore resume {name}`")));
+
+        let automation = &project.daily.automation;
+        if automation.git.is_some() || !automation.tags.is_empty() {
+            notes.push(format!("automatic deploys wait for `longshore resume {name}`"));
+        }
         Ok(notes)
     }
 }

@@ -5,14 +5,16 @@ use longshore_model::ingress::lost_guards;
 use longshore_model::operations::SessionId;
 use longshore_model::projects::{Deployment, SavedProject};
 
-use super::deploying::check_unique;
+use super::deploy_checks::check_unique;
 use super::{isolation, networks, project_error, shared_networks};
 use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
 impl NodeApi {
-    /// Other projects may have taken its ports and names since the point. Unless it `is_dry`, the
-    /// project gets its host names and its caches. Returns the checks that its routes lose.
+    /// Checks a saved project, since other projects may have taken its ports and names after the
+    /// recovery point. Unless `is_dry`, also claims its domains and caches.
+    ///
+    /// Returns the access checks that its routes have today, and would lose by the restore.
     pub(in crate::service) async fn admit_restored(
         &self,
         name: &SessionId,
@@ -25,10 +27,10 @@ impl NodeApi {
 
         let deployment = Deployment { services: services.clone(), ..Deployment::default() };
         deployment.check(name).map_err(|error| project_error(name, error))?;
-        isolation::check_names(name, services, &all)?;
+        isolation::refuse_taken_names(name, services, &all)?;
         check_unique(name, services, &all)
             .map_err(|error| error.hint("change or remove that project, or restore a copy with --as NAME"))?;
-        networks::check_settings(services, present, &shared_networks::others(name, &all))?;
+        networks::check_changed_settings(services, present, &shared_networks::other_projects(name, &all))?;
 
         Box::pin(self.claim_names(name, services, &all, is_dry)).await?;
         if !is_dry {

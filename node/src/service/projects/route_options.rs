@@ -1,4 +1,5 @@
-//! Reads and checks what a route says beyond its name, its path and its guards.
+//! Reads and checks what a route says beyond its domain and who may use it: paths, redirects,
+//! headers, timeouts, and paths that it delegates to other projects.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,16 +15,17 @@ const PATH_BYTES_MAX: usize = 200;
 /// The proxy looks for stalled clients every 5 s.
 const STALL_MS: RangeInclusive<u64> = 5_000..=86_400_000;
 const ANSWER_MS: RangeInclusive<u64> = 100..=86_400_000;
-/// They say where a message ends, or where it goes.
+/// The headers that only the proxy may set. They say where a message ends, or where it goes.
 const OF_THE_PROXY: [&str; 8] =
     ["connection", "content-length", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
-/// Without a slash at its end.
+/// Brings a route's path into the form `/a/b`, without a slash or `/*` at its end. The root is the
+/// empty text. Refuses `.` and `..`, and characters that would need escaping.
 pub(super) fn plain_path(given: &str) -> Result<String, String> {
     let path = given.trim().trim_end_matches("/*").trim_matches('/');
-    let is_segment = |it: &str| {
-        !it.trim_matches('.').is_empty()
-            && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~@:+=,".contains(&it))
+    let is_segment = |segment: &str| {
+        !segment.trim_matches('.').is_empty()
+            && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~@:+=,".contains(&byte))
     };
     match path {
         "" => Ok(String::new()),
@@ -32,16 +34,19 @@ pub(super) fn plain_path(given: &str) -> Result<String, String> {
     }
 }
 
-/// Reads `NAME`, `/PATH` or `NAME/PATH` into a route that has its name.
+/// Makes a route redirect to `NAME`, `/PATH` or `NAME/PATH`. The route must have its domain
+/// already.
 pub(super) fn set_redirect(route: &mut Route, given: &str) -> Result<(), String> {
     let target = given.trim().trim_start_matches("https://");
     if target.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/')) {
         return Err(format!("{} can only redirect to HTTPS; write NAME, /PATH or both", route.domain));
     }
     let (name, path) = target.split_at(target.find('/').unwrap_or(target.len()));
-    let is_to_itself = name.is_empty() && !path.is_empty();
-    let name = if is_to_itself { route.domain.clone() } else { domain_name(name)? };
-    if !is_to_itself && name.starts_with('*') || name == route.domain && path.is_empty() {
+    let is_only_a_path = name.is_empty() && !path.is_empty();
+    let name = if is_only_a_path { route.domain.clone() } else { domain_name(name)? };
+    let is_to_wildcard = !is_only_a_path && name.starts_with('*');
+    let is_to_itself = name == route.domain && path.is_empty();
+    if is_to_wildcard || is_to_itself {
         return Err(format!("{} can only redirect to one other name, or to a path", route.domain));
     }
 
@@ -53,16 +58,20 @@ pub(super) fn set_redirect(route: &mut Route, given: &str) -> Result<(), String>
     Ok(())
 }
 
-/// Whether its clients would come back to it. `all`: the routes of its project.
+/// Whether a redirect sends clients to a path that the same route would answer again. `all` are the
+/// routes of its project.
 pub(super) fn redirects_to_itself<'a>(route: &Route, mut all: impl Iterator<Item = &'a Route>) -> bool {
     let Some(target) = route.options.redirect_path.as_deref() else { return false };
-    let takes_it = |other: &Route| {
+    // A route with a longer path wins, and so does a path that is delegated to another project.
+    let takes_target = |other: &Route| {
         let is_longer = other.path.len() > route.path.len() && other.covers(target);
         other.domain == route.domain && (is_longer || other.delegate_of(target).is_some())
     };
-    route.redirect.as_ref() == Some(&route.domain) && route.covers(target) && !all.any(takes_it)
+    route.redirect.as_ref() == Some(&route.domain) && route.covers(target) && !all.any(takes_target)
 }
 
+/// Checks the headers that a route sets, under `key` in the file. Returns them with lower-case
+/// names. A header without a value is removed.
 fn header_rules(
     key: &str,
     given: &BTreeMap<String, Option<String>>,
@@ -95,6 +104,7 @@ fn header_rules(
     Ok(rules)
 }
 
+/// Checks the paths below a route that other projects may serve. Returns each with its project.
 fn delegates(route: &Route, given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
     let read = |(path, project): (&String, &String)| {
         let path = plain_path(path)?;
@@ -108,6 +118,7 @@ fn delegates(route: &Route, given: &BTreeMap<String, String>) -> Result<BTreeMap
     given.iter().map(read).collect()
 }
 
+/// Checks the options of a route, and gives them to it.
 pub(super) fn add(route: &mut Route, given: &api::RouteOptions) -> Result<(), String> {
     if given.stall_ms.is_some_and(|ms| !STALL_MS.contains(&ms)) {
         return Err("`timeouts.stall` is 5s to 24h".to_owned());
@@ -115,6 +126,7 @@ pub(super) fn add(route: &mut Route, given: &api::RouteOptions) -> Result<(), St
     if given.response_ms.is_some_and(|ms| !ANSWER_MS.contains(&ms)) {
         return Err("`timeouts.response` is 100ms to 24h".to_owned());
     }
+    // The names of cookies and of headers allow the same characters.
     let is_cookie = |name: &&String| name.len() <= PATH_BYTES_MAX && HeaderName::try_from(*name).is_ok();
     if let Some(name) = given.forward_auth_cookies.iter().find(|name| !is_cookie(name)) {
         return Err(format!("{:?} is not the name of a cookie", format!("{name:.80}")));

@@ -16,49 +16,60 @@ use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{NodeApi, group_error};
 
+/// Follows a project's name in `used_by` if the project needs the secret to follow a repository.
+const GIT_USER: &str = "/(git)";
+
 fn no_secret(name: &str) -> ApiError {
     ApiError::new(ErrorCode::NotFound, format!("the fleet has no secret {name:?}"))
 }
 
+/// Decodes the value of a secret, and encrypts it with the fleet's data key.
 fn seal(state: &ControlState, name: &str, base64: &str) -> Result<Vec<u8>, ApiError> {
     let value = BASE64.decode(base64.as_bytes()).map(Zeroizing::new);
     let value = value.map_err(|_| invalid(format!("the secret {name:?} is not base64")))?;
     let (_, key) =
         state.data_key().ok_or_else(|| ApiError::new(ErrorCode::Conflict, "there is no fleet yet"))?;
-    match value.len() {
-        ..=SECRET_BYTES_MAX => Ok(seal_project_secret(key, name, &value)),
-        _ => Err(invalid(format!("the secret {name:?} has more than 64 KiB"))),
+    if value.len() > SECRET_BYTES_MAX {
+        return Err(invalid(format!("the secret {name:?} has more than 64 KiB")));
     }
+    Ok(seal_project_secret(key, name, &value))
 }
 
-/// `patterns`: those of the projects that may use it.
-pub(super) fn foreign(secret: &str, project: &str, patterns: &[String]) -> Refusal {
+/// The refusal of a secret that is not shared with `project`. The hint's command also repeats the
+/// present `patterns`, since `secret share` replaces them.
+pub(super) fn foreign_secret(secret: &str, project: &str, patterns: &[String]) -> Refusal {
     let all = patterns.iter().map(String::as_str).chain([project]);
-    let options: String = all.map(|it| format!(" --project '{it}'")).collect();
+    let options: String = all.map(|pattern| format!(" --project '{pattern}'")).collect();
     Refusal::Foreign {
         reason: format!("the fleet's secret {secret} is not for the project {project}"),
         hint: format!("an admin can run `longshore secret share {secret}{options}`"),
     }
 }
 
+/// A secret as a container mounts it, with its encrypted value. That comes with the request, or
+/// else from the fleet's secret of that name, which is then called *external*.
 pub(super) fn secret_mount(
     state: &ControlState,
     project: &str,
     secret: &ServiceSecret,
 ) -> Result<SecretMount, ApiError> {
     let ServiceSecret { name, value, target, uid, gid, mode, variable, .. } = secret.clone();
-    if let Some(variable) = variable.as_ref().filter(|it| it.is_empty() || it.contains(['=', '\0'])) {
+    if let Some(variable) = variable.as_ref().filter(|text| text.is_empty() || text.contains(['=', '\0'])) {
         return Err(invalid(format!("{variable:?} is not the name of a variable")));
     }
-    let missing = || no_secret(&name).hint(format!("longshore secret set {name} < FILE"));
-    let patterns =
-        state.secret_projects.get(&name).filter(|all| value.is_none() && !matches_any(all, project));
-    if let Some(refusal) = patterns.map(|all| foreign(&name, project, all)) {
+
+    if value.is_none()
+        && let Some(patterns) = state.secret_projects.get(&name)
+        && !matches_any(patterns, project)
+    {
+        let refusal = foreign_secret(&name, project, patterns);
         return Err(ApiError {
             hint: refusal.hint(),
             ..ApiError::new(ErrorCode::Denied, format!("secrets: {refusal}"))
         });
     }
+
+    let missing = || no_secret(&name).hint(format!("longshore secret set {name} < FILE"));
     let sealed = match &value {
         Some(value) => seal(state, &name, value)?,
         None => state.secrets.get(&name).ok_or_else(missing)?.sealed.clone(),
@@ -70,26 +81,34 @@ pub(super) fn secret_mount(
         target,
         uid,
         gid,
-        mode: mode.map(|it| it & 0o777),
+        mode: mode.map(|mode| mode & 0o777),
         variable,
     })
 }
 
+/// What uses a secret of the fleet: services as `PROJECT/SERVICE`, and then followed repositories.
 fn users_of(name: &str, all: &[ProjectInfo]) -> Vec<String> {
-    let services = all.iter().flat_map(|info| &info.project.services);
-    let users =
-        services.filter(|it| it.secrets().any(|it| it.is_external && it.name == name)).map(|it| it.setup());
-    let is_named = |it: &GitSource| {
-        [&it.repository.key_secret, &it.repository.env_secret].iter().any(|it| it.as_deref() == Some(name))
-    };
-    let followers = all
-        .iter()
-        .map(|info| &info.project)
-        .filter(|it| it.daily.automation.git.as_ref().is_some_and(is_named));
+    let mut users = Vec::new();
+    for service in all.iter().flat_map(|info| &info.project.services) {
+        if service.secrets().any(|mount| mount.is_external && mount.name == name) {
+            let setup = service.setup();
+            users.push(format!("{}/{}", setup.project, setup.service));
+        }
+    }
+    for project in all.iter().map(|info| &info.project) {
+        let Some(GitSource { repository, .. }) = &project.daily.automation.git else { continue };
+        if repository.key_secret.as_deref() == Some(name) || repository.env_secret.as_deref() == Some(name) {
+            users.push(format!("{}{GIT_USER}", project.name));
+        }
+    }
     users
-        .map(|setup| format!("{}/{}", setup.project, setup.service))
-        .chain(followers.map(|it| format!("{}/(git)", it.name)))
-        .collect()
+}
+
+/// Whether a route takes the logins for its `basic_auth` from this secret of the fleet.
+fn is_used_for_logins(name: &str, all: &[ProjectInfo]) -> bool {
+    let services = all.iter().flat_map(|info| &info.project.services);
+    let routes = services.flat_map(|service| &service.web.routes);
+    routes.filter_map(|route| route.logins.as_ref()).any(|mount| mount.is_external && mount.name == name)
 }
 
 impl NodeApi {
@@ -107,30 +126,27 @@ impl NodeApi {
         }))
     }
 
+    /// Creates a secret of the fleet, or gives it a new value.
     pub(super) async fn store_secret(&self, name: String, base64: &str) -> Result<SecretView, ApiError> {
         until_agreed(&self.core, FormatLevel::V0_14).await.map_err(group_error)?;
         self.linearize().await?;
         let sealed = self.core.group.with_state(|state| seal(state, &name, base64))?;
         let all = self.router.projects().await.map_err(router_error)?;
-        let mut logins = all
-            .iter()
-            .flat_map(|it| &it.project.services)
-            .flat_map(|it| &it.web.routes)
-            .filter_map(|it| it.logins.as_ref());
-        if logins.any(|it| it.is_external && it.name == name) {
+        if is_used_for_logins(&name, &all) {
+            // Routes get the new value without a deploy, so no other check would see it.
             self.core
                 .group
                 .with_state(|state| super::web::check_logins(state, &name, &sealed))
-                .map_err(super::invalid)?;
+                .map_err(invalid)?;
         }
+
         let used_by = users_of(&name, &all);
-        let (bytes, unix_ms) = (base64.trim_end_matches('=').len() as u64 * 3 / 4, Runtime::unix_time_ms());
-        self.propose(Command::Secret(Box::new(SecretCommand {
-            name: name.clone(),
-            sealed: Some(sealed),
-            unix_ms,
-        })))
-        .await?;
+        // Four digits of base64 stand for three bytes.
+        let bytes = base64.trim_end_matches('=').len() as u64 * 3 / 4;
+        let unix_ms = Runtime::unix_time_ms();
+        let command = SecretCommand { name: name.clone(), sealed: Some(sealed), unix_ms };
+        self.propose(Command::Secret(Box::new(command))).await?;
+
         let projects =
             self.core.group.with_state(|state| state.secret_projects.get(&name).cloned().unwrap_or_default());
         Ok(SecretView { name, bytes, set_at_ms: unix_ms, used_by, projects })
@@ -142,7 +158,8 @@ impl NodeApi {
         view.ok_or_else(|| no_secret(name).hint("longshore secret ls"))
     }
 
-    /// A project that uses the secret would still get its new values, so it cannot be left out.
+    /// Sets the patterns of the projects that may use a secret. A project that uses the secret
+    /// already would still get its new values, so the patterns cannot leave it out.
     pub(super) async fn store_sharing(
         &self,
         name: String,
@@ -151,6 +168,7 @@ impl NodeApi {
         check_patterns(&projects).map_err(invalid)?;
         until_agreed(&self.core, FormatLevel::V0_17).await.map_err(group_error)?;
         let view = self.secret_named(&name).await?;
+
         let mut users = view.used_by.iter().filter_map(|user| user.split('/').next());
         if let Some(user) = users.find(|user| !projects.is_empty() && !matches_any(&projects, user)) {
             let error = ApiError::new(ErrorCode::Conflict, format!("the secret {name} is used by {user}"));
@@ -162,6 +180,7 @@ impl NodeApi {
         Ok(SecretView { projects, ..view })
     }
 
+    /// Removes a secret of the fleet, unless something uses it.
     pub(super) async fn delete_secret(&self, name: String) -> Result<SecretView, ApiError> {
         let view = self.secret_named(&name).await?;
         if !view.used_by.is_empty() {
@@ -169,16 +188,13 @@ impl NodeApi {
                 ErrorCode::Conflict,
                 format!("the secret {name} is used by {}", view.used_by.join(", ")),
             );
-            let follower = view.used_by.iter().find_map(|user| user.strip_suffix("/(git)"));
+            let follower = view.used_by.iter().find_map(|user| user.strip_suffix(GIT_USER));
             let hint = follower.map(|project| format!("run `longshore unfollow {project}` first"));
             return Err(error.hint(hint.as_deref().unwrap_or("deploy these services without it first")));
         }
-        self.propose(Command::Secret(Box::new(SecretCommand {
-            name,
-            sealed: None,
-            unix_ms: Runtime::unix_time_ms(),
-        })))
-        .await?;
+
+        let removal = SecretCommand { name, sealed: None, unix_ms: Runtime::unix_time_ms() };
+        self.propose(Command::Secret(Box::new(removal))).await?;
         Ok(view)
     }
 }

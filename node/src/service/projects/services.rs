@@ -1,4 +1,4 @@
-//! Reads the services of a request.
+//! Turns the services of a request into those of the model, each on its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,18 +16,19 @@ use longshore_model::projects::{self as model, Condition, Copies, Project, Publi
 
 use super::builds::{builds_of, built_name, is_same_build};
 use super::secrets::secret_mount;
-use super::{compose, invalid};
+use super::{caches, compose, invalid, jobs_and_hooks, web};
 use crate::service::NodeApi;
 use crate::service::operations::contexts::unsent;
 use crate::service::operations::placing::named;
 use crate::service::operations::requested_work::run_spec;
 
-/// A service's name on the engine.
+/// The name of a service's container on the engine.
 fn container_name(project: &SessionId, request: &ServiceRequest) -> String {
     request.container.name.clone().unwrap_or_else(|| format!("{project}-{}", request.name))
 }
 
-fn attachment(network: ServiceNetwork, names: [&str; 2]) -> Attachment {
+/// A service's place on a network. Other containers there also find it by its `own_names`.
+fn attachment(network: ServiceNetwork, own_names: [&str; 2]) -> Attachment {
     let ServiceNetwork {
         name,
         external,
@@ -45,12 +46,16 @@ fn attachment(network: ServiceNetwork, names: [&str; 2]) -> Attachment {
     } = network;
     let subnets = subnets
         .into_iter()
-        .map(|it| Subnet { subnet: it.subnet, gateway: it.gateway, range: it.range })
+        .map(|given| Subnet { subnet: given.subnet, gateway: given.gateway, range: given.range })
         .collect();
+
     // Docker's own networks know no aliases.
-    let has_aliases = !["bridge", "host", "none"].contains(&name.as_str());
-    let aliases: BTreeSet<String> =
-        aliases.into_iter().chain(names.map(str::to_owned)).filter(|_| has_aliases).collect();
+    let mut all_aliases: BTreeSet<String> = BTreeSet::new();
+    if !["bridge", "host", "none"].contains(&name.as_str()) {
+        all_aliases.extend(aliases);
+        all_aliases.extend(own_names.map(str::to_owned));
+    }
+
     let network = NetworkSpec {
         name,
         is_external: external,
@@ -63,7 +68,7 @@ fn attachment(network: ServiceNetwork, names: [&str; 2]) -> Attachment {
     };
     Attachment {
         network,
-        aliases: aliases.into_iter().collect(),
+        aliases: all_aliases.into_iter().collect(),
         ipv4,
         ipv6,
         interface: interface.into(),
@@ -71,6 +76,7 @@ fn attachment(network: ServiceNetwork, names: [&str; 2]) -> Attachment {
     }
 }
 
+/// How the containers of a service are replaced, from `update_config`.
 fn update(given: ServiceUpdate) -> Update {
     /// Longer times would overflow, and no user means them.
     const DAY_MS: u64 = 86_400_000;
@@ -83,35 +89,75 @@ fn update(given: ServiceUpdate) -> Update {
     }
 }
 
+/// The services that must come first: those in `depends_on`, and those whose namespaces or volumes
+/// the service shares.
+fn needs(request: &ServiceRequest, shared: &BTreeSet<String>) -> Vec<(String, Condition)> {
+    let mut needs = Vec::new();
+    for (name, condition) in &request.depends_on {
+        let condition = match condition {
+            ServiceCondition::Started => Condition::Started,
+            ServiceCondition::Healthy => Condition::Healthy,
+            ServiceCondition::Completed => Condition::Completed,
+        };
+        needs.push((name.clone(), condition));
+    }
+    for name in shared.iter().filter(|name| !request.depends_on.contains_key(*name)) {
+        needs.push((name.clone(), Condition::Started));
+    }
+    needs
+}
+
+fn published_port(given: &ServicePort) -> Result<Published, ApiError> {
+    if given.port == 0 || given.target == 0 {
+        return Err(invalid("0 is not a port"));
+    }
+    Ok(Published {
+        ip: given.ip,
+        port: given.port,
+        target: given.target,
+        proxy_protocol: given.proxy_protocol,
+    })
+}
+
+/// What `depends_on` says besides its conditions: which services may fail, and whose updates
+/// restart this one.
 fn ties(request: &ServiceRequest) -> Result<model::Ties, ApiError> {
     let ServiceRequest { optional, restarts_with, depends_on, .. } = request;
     if let Some(name) = optional.iter().chain(restarts_with).find(|name| !depends_on.contains_key(*name)) {
         return Err(invalid(format!("{name} is in `optional` or `restarts_with`, but not in `depends_on`")));
     }
-    let [optional, restarts_with] = [optional, restarts_with].map(|names| names.iter().cloned().collect());
-    Ok(model::Ties { optional, restarts_with })
+    Ok(model::Ties {
+        optional: optional.iter().cloned().collect(),
+        restarts_with: restarts_with.iter().cloned().collect(),
+    })
 }
 
+/// Reads the commands of `post_start` or `pre_stop`.
 fn hooks(given: &[ServiceHook]) -> Result<Vec<Hook>, ApiError> {
-    let hook = |ServiceHook { command, env, user, working_dir, privileged }| match command
-        .first()
-        .is_none_or(String::is_empty)
-    {
-        true => Err(invalid("a hook has no command")),
-        false => Ok(Hook { command, env, user, working_dir, is_privileged: privileged }),
-    };
-    given.iter().cloned().map(hook).collect()
-}
-
-fn tar_hook(ServicePoint { tar, path, user }: ServicePoint) -> Result<model::TarHook, ApiError> {
-    let is_plain = path.starts_with('/') && !path.split('/').any(|part| part == "..");
-    match is_plain && tar.first().is_some_and(|program| !program.is_empty()) {
-        true => Ok(model::TarHook { command: tar, user, path }),
-        false => Err(invalid("`point` needs a command in `tar`, and an absolute `path`")),
+    let mut hooks = Vec::new();
+    for ServiceHook { command, env, user, working_dir, privileged } in given.iter().cloned() {
+        if command.first().is_none_or(String::is_empty) {
+            return Err(invalid("a hook has no command"));
+        }
+        hooks.push(Hook { command, env, user, working_dir, is_privileged: privileged });
     }
+    Ok(hooks)
 }
 
-/// Lets a container use the namespaces or volumes of other services' containers.
+/// Reads `point`: a command whose output, a tar, replaces a folder in recovery points.
+fn tar_hook(given: ServicePoint) -> Result<model::TarHook, ApiError> {
+    let ServicePoint { tar, path, user } = given;
+    let is_plain_path = path.starts_with('/') && !path.split('/').any(|part| part == "..");
+    let has_command = tar.first().is_some_and(|program| !program.is_empty());
+    if !is_plain_path || !has_command {
+        return Err(invalid("`point` needs a command in `tar`, and an absolute `path`"));
+    }
+    Ok(model::TarHook { command: tar, user, path })
+}
+
+/// Lets a container use the namespaces or volumes of other services' containers. The file names
+/// services, and the engine needs containers: `names` has the container of each service with only
+/// one.
 fn share(
     container: &mut RunRequest,
     shares: &[ServiceShare],
@@ -121,140 +167,160 @@ fn share(
         let other = names
             .get(service)
             .ok_or_else(|| invalid(format!("it uses {service}, which has no single container")))?;
-        let value = match option.as_str() {
+        match option.as_str() {
             "link" => {
                 for link in container.options.get_mut(option).into_iter().flatten() {
                     if let Some(alias) = link.strip_prefix(&format!("{service}:")) {
                         *link = format!("{other}:{alias}");
                     }
                 }
-                continue;
             }
-            "volumes-from" => format!("{other}{}", if *read_only { ":ro" } else { "" }),
-            "network" | "pid" | "ipc" => format!("container:{other}"),
+            "volumes-from" => {
+                let mode = if *read_only { ":ro" } else { "" };
+                container.options.entry(option.clone()).or_default().push(format!("{other}{mode}"));
+            }
+            "pid" | "ipc" => {
+                container.options.entry(option.clone()).or_default().push(format!("container:{other}"))
+            }
+            "network" => container.network = Some(format!("container:{other}")),
             _ => return Err(invalid(format!("containers cannot share {option:?}"))),
-        };
-        match option.as_str() {
-            "network" => container.network = Some(value),
-            _ => container.options.entry(option.clone()).or_default().push(value),
         }
     }
     Ok(())
 }
 
-/// The name under which hosts build the image of a service, if they do.
-/// `is_limited`: the name must be one of the project's, whatever its container is called.
-fn own_image(
+/// What the images of a deploy's builds are named after.
+#[derive(Clone, Copy)]
+enum ImageNaming {
+    /// The service's container, which the file can call anything.
+    AfterContainer,
+    /// The project and the service. A client without the permission `host` may use no other names.
+    AfterService,
+}
+
+/// The build of a service's own image.
+struct OwnBuild {
+    build: ServiceBuild,
+    /// The name under which hosts build it.
+    image: String,
+}
+
+fn own_build(
     project: &SessionId,
     request: &ServiceRequest,
     inputs: &ComposeSetup,
-    is_limited: bool,
-) -> Option<String> {
-    let owner =
-        if is_limited { format!("{project}-{}", request.name) } else { container_name(project, request) };
-    let name = || built_name(&owner, builds_of(request), &inputs.bases);
-    request.build.is_some().then(name)
+    naming: ImageNaming,
+) -> Option<OwnBuild> {
+    let build = request.build.clone()?;
+    let owner = match naming {
+        ImageNaming::AfterContainer => container_name(project, request),
+        ImageNaming::AfterService => format!("{project}-{}", request.name),
+    };
+    Some(OwnBuild { build, image: built_name(&owner, builds_of(request), &inputs.bases) })
 }
 
-/// Gives each build its first tag. One that is also a service's own gets the same, so it runs once.
+/// Gives each build its first tag, which changes with all that makes its image. `inputs` has the
+/// base images for each of `requests`.
 fn name_builds(
     project: &SessionId,
     requests: &mut [ServiceRequest],
     inputs: &[ComposeSetup],
-    is_limited: bool,
+    naming: ImageNaming,
 ) {
-    let own = requests
+    let own_builds: Vec<Option<OwnBuild>> = requests
         .iter()
         .zip(inputs)
-        .map(|(it, inputs)| it.build.clone().zip(own_image(project, it, inputs, is_limited)));
-    let own: Vec<Option<(ServiceBuild, String)>> = own.collect();
-    for ((request, inputs), built) in requests.iter_mut().zip(inputs).zip(&own) {
+        .map(|(request, inputs)| own_build(project, request, inputs, naming))
+        .collect();
+
+    for ((request, inputs), own) in requests.iter_mut().zip(inputs).zip(&own_builds) {
+        // A name is a hash of the builds so far, without the tags that this loop adds.
         let unnamed = request.earlier_builds.clone();
         for (at, earlier) in request.earlier_builds.iter_mut().enumerate() {
-            let name = match own.iter().flatten().find(|(other, _)| is_same_build(other, earlier)) {
-                Some((_, name)) => name.clone(),
+            // A build that is also some service's own gets the same name, so that it runs once.
+            let name = match own_builds.iter().flatten().find(|other| is_same_build(&other.build, earlier)) {
+                Some(other) => other.image.clone(),
                 None => built_name(&format!("{project}-base"), &unnamed[..=at], &inputs.bases),
             };
             earlier.build.tags.insert(0, name);
         }
-        if let Some((build, (_, name))) = request.build.as_mut().zip(built.as_ref()) {
-            build.build.tags.insert(0, name.clone());
-            request.container.image.clone_from(name);
+        if let Some(build) = &mut request.build
+            && let Some(own) = own
+        {
+            build.build.tags.insert(0, own.image.clone());
+            request.container.image.clone_from(&own.image);
         }
     }
 }
 
+/// The container's name for each service that has exactly one container.
+fn single_containers(project: &SessionId, requests: &[ServiceRequest]) -> BTreeMap<String, String> {
+    let single = requests.iter().filter(|request| !request.global && request.replicas.unwrap_or(1) == 1);
+    single.map(|request| (request.name.clone(), container_name(project, request))).collect()
+}
+
+fn check_mount_targets(setup: &ServiceSetup) -> Result<(), ApiError> {
+    let of_files = setup.files.iter().map(|file| &file.target);
+    let of_folders = setup.folders.iter().map(|folder| &folder.target);
+    let of_secrets = setup.secrets.iter().map(|secret| &secret.target);
+    match of_files.chain(of_folders).chain(of_secrets).find(|target| !target.starts_with('/')) {
+        Some(target) => Err(invalid(format!("the target {target:?} of a mount is not an absolute path"))),
+        None => Ok(()),
+    }
+}
+
 impl NodeApi {
-    /// The services in the order of the request, without versions. In a dry run, archives need not
-    /// exist.
+    /// The services of a deploy in the order of its request, still without their versions.
     pub(super) async fn read_services(
         &self,
         project: &SessionId,
         deploy: &DeployRequest,
         known: Option<&Project>,
     ) -> Result<Vec<model::Service>, ApiError> {
-        let (mut requests, is_dry) = (deploy.services.clone(), deploy.dry_run);
+        // The builds come first, since they decide which image a container has.
+        let mut requests = deploy.services.clone();
         let inputs = self.choose_builds(&mut requests, deploy.on.as_deref(), known).await;
-        name_builds(project, &mut requests, &inputs, !self.caller.rights.has(Permission::Host));
-        let single = requests.iter().filter(|it| !it.global && it.replicas.unwrap_or(1) == 1);
-        let names: BTreeMap<String, String> =
-            single.map(|it| (it.name.clone(), container_name(project, it))).collect();
+        let has_host = self.caller.rights.has(Permission::Host);
+        let naming = if has_host { ImageNaming::AfterContainer } else { ImageNaming::AfterService };
+        name_builds(project, &mut requests, &inputs, naming);
+
+        let container_names = single_containers(project, &requests);
         let mut services = Vec::new();
         for (mut request, inputs) in requests.into_iter().zip(inputs) {
             let name = request.name.clone();
             let read = async {
-                share(&mut request.container, &request.shares, &names)?;
-                let mut service =
-                    self.core.group.with_state(|state| self.read_service(state, project, &request))?;
-                self.core.group.with_state(|state| {
-                    super::web::add(state, project.as_str(), &request.web, &mut service)
-                })?;
+                share(&mut request.container, &request.shares, &container_names)?;
+                let group = &self.core.group;
+                let mut service = group.with_state(|state| self.read_service(state, project, &request))?;
+                group.with_state(|state| web::add(state, project.as_str(), &request.web, &mut service))?;
+
                 if let Some(setup) = &mut service.container.service {
                     setup.compose = inputs.into();
                 }
-                compose::describe(&mut service, &request, &deploy.compose, known);
-                self.add_archives(&mut service, request, is_dry).await.map(|()| service)
+                compose::add_compose_setup(&mut service, &request, &deploy.compose, known);
+                self.add_archives(&mut service, request, deploy).await.map(|()| service)
             };
-            services.push(
-                read.await
-                    .map_err(|error| ApiError { message: about_service(&name, &error.message), ..error })?,
-            );
+            let with_name =
+                |error: ApiError| ApiError { message: about_service(&name, &error.message), ..error };
+            services.push(read.await.map_err(with_name)?);
         }
         Ok(services)
     }
 
+    /// Reads a service without its routes, Compose's labels and its archives. Later steps of the
+    /// deploy fill in the fields that have their defaults here.
     fn read_service(
         &self,
         state: &ControlState,
         project: &SessionId,
         request: &ServiceRequest,
     ) -> Result<model::Service, ApiError> {
-        let (name, container_name) = (request.name.clone(), container_name(project, request));
-        let needs = request.depends_on.iter().map(|(name, condition)| match condition {
-            ServiceCondition::Started => (name.clone(), Condition::Started),
-            ServiceCondition::Healthy => (name.clone(), Condition::Healthy),
-            ServiceCondition::Completed => (name.clone(), Condition::Completed),
-        });
-        let shares: BTreeSet<String> = request.shares.iter().map(|it| it.service.clone()).collect();
-        let implied = shares
-            .iter()
-            .filter(|it| !request.depends_on.contains_key(*it))
-            .map(|it| (it.clone(), Condition::Started));
-        let published = |it: &ServicePort| match it.port.min(it.target) {
-            0 => Err(invalid("0 is not a port")),
-            _ => Ok(Published {
-                ip: it.ip,
-                port: it.port,
-                target: it.target,
-                proxy_protocol: it.proxy_protocol,
-            }),
-        };
-        let label = |(key, value): (&String, &String)| LabelRequirement {
-            key: key.clone(),
-            value: Some(value.clone()),
-        };
-        let (labels, arch) =
-            (request.node_labels.iter().map(label).collect(), request.arch.as_deref().map(arch_of_go));
+        let container_name = container_name(project, request);
+        let shared: BTreeSet<String> = request.shares.iter().map(|share| share.service.clone()).collect();
+        let copies =
+            if request.global { Copies::Global } else { Copies::Replicas(request.replicas.unwrap_or(1)) };
+
+        // Of several mistakes, the user sees the one in the first of these fields.
         Ok(model::Service {
             container: container(state, project, request, &container_name)?,
             stays_home: Default::default(),
@@ -262,46 +328,55 @@ impl NodeApi {
             web: Default::default(),
             elasticity: Default::default(),
             tar_hook: request.point.clone().map(tar_hook).transpose()?.into(),
-            cache: super::caches::settings(request)?.into(),
-            routine: super::jobs_and_hooks::read(request)?.into(),
+            cache: caches::settings(request)?.into(),
+            routine: jobs_and_hooks::read(request)?.into(),
             ties: ties(request)?.into(),
-            copies: if request.global {
-                Copies::Global
-            } else {
-                Copies::Replicas(request.replicas.unwrap_or(1))
-            },
-            places: PlacementConstraints {
-                on: request
-                    .node
-                    .iter()
-                    .map(|node| named(self.core.me, state, node))
-                    .collect::<Result<_, _>>()?,
-                requirements: Requirements {
-                    labels,
-                    arch: arch.map(str::to_owned),
-                    ..Requirements::default()
-                },
-            },
-            needs: needs.chain(implied).collect(),
-            shares: shares.into_iter().collect(),
+            copies,
+            places: self.placement_constraints(state, request)?,
+            needs: needs(request, &shared),
+            shares: shared.into_iter().collect(),
             update: update(request.update),
-            published: request.published.iter().map(published).collect::<Result<_, _>>()?,
+            published: request.published.iter().map(published_port).collect::<Result<_, _>>()?,
             exposed: request.exposed.clone(),
-            name,
+            name: request.name.clone(),
             container_name,
         })
     }
 
+    /// The nodes, node labels and architecture to which the file restricts a service.
+    fn placement_constraints(
+        &self,
+        state: &ControlState,
+        request: &ServiceRequest,
+    ) -> Result<PlacementConstraints, ApiError> {
+        let on =
+            request.node.iter().map(|node| named(self.core.me, state, node)).collect::<Result<_, _>>()?;
+        let labels = request.node_labels.iter();
+        let labels =
+            labels.map(|(key, value)| LabelRequirement { key: key.clone(), value: Some(value.clone()) });
+        let requirements = Requirements {
+            labels: labels.collect(),
+            arch: request.arch.as_deref().map(arch_of_go).map(str::to_owned),
+            ..Requirements::default()
+        };
+        Ok(PlacementConstraints { on, requirements })
+    }
+
+    /// Gives a service what refers to archives that the client has uploaded: its mounted files and
+    /// folders, and its builds.
     async fn add_archives(
         &self,
         service: &mut model::Service,
         request: ServiceRequest,
-        is_dry: bool,
+        deploy: &DeployRequest,
     ) -> Result<(), ApiError> {
         let Some(setup) = service.container.service.as_deref_mut() else { return Ok(()) };
+        // The client sends no archives for a dry run.
+        let is_dry = deploy.dry_run;
         let find = async |digest: &str| {
             if is_dry { unsent(digest, self.core.me) } else { self.context_named(digest).await }
         };
+
         for ServiceFile { archive, target } in request.files {
             setup.files.push(FileMount { archive: find(&archive).await?, target });
         }
@@ -309,50 +384,61 @@ impl NodeApi {
             let seed = if let Some(digest) = archive { Some(find(&digest).await?) } else { None };
             setup.folders.push(FolderMount { path, target, read_only, seed });
         }
-        let has_own = request.build.is_some();
+
+        // All builds go through one loop. The service's own is the last, and is taken out again.
+        let has_own_build = request.build.is_some();
         for ServiceBuild { mut build, name, .. } in request.earlier_builds.into_iter().chain(request.build) {
             let context = find(&build.context).await?;
             // Not every name of a project or a service makes a name of an image.
-            let name = name.filter(|it| !build.tags.contains(it) && it.parse::<ImageReference>().is_ok());
-            build.tags.extend(name);
+            let further_tag =
+                name.filter(|name| !build.tags.contains(name) && name.parse::<ImageReference>().is_ok());
+            build.tags.extend(further_tag);
             setup.compose.earlier_builds.push(BuildSpec { context, ..self.checked_build(build)? });
         }
-        setup.build = setup.compose.earlier_builds.pop_if(|_| has_own);
-        let targets =
-            setup.files.iter().map(|it| &it.target).chain(setup.folders.iter().map(|it| &it.target));
-        match targets.chain(setup.secrets.iter().map(|it| &it.target)).find(|target| !target.starts_with('/'))
-        {
-            Some(target) => Err(invalid(format!("the target {target:?} of a mount is not an absolute path"))),
-            None => Ok(()),
-        }
+        setup.build = if has_own_build { setup.compose.earlier_builds.pop() } else { None };
+
+        check_mount_targets(setup)
     }
 }
 
+/// The options of `docker run` for a service's containers, without those that the project decides.
+fn run_request(request: &ServiceRequest) -> RunRequest {
+    let mut run = RunRequest { name: None, restart: None, keep: true, ..request.container.clone() };
+    run.network = request.networks.first().map(|network| network.name.clone()).or(run.network);
+
+    // The deploy applies the `pull_policy` when it looks up the digest. Hosts then pull by digest.
+    run.options.retain(|option, values| option != "pull" || *values == ["never"]);
+    // No registry has an image that hosts build, or one that is named by its id.
+    if request.build.is_some() || run.image.parse().is_ok_and(|image: ImageReference| image.is_id()) {
+        run.options.insert("pull".to_owned(), vec!["never".to_owned()]);
+    }
+    run
+}
+
+fn volume_spec(given: &ServiceVolume) -> VolumeSpec {
+    let ServiceVolume { name, external, driver, options, labels, .. } = given.clone();
+    VolumeSpec { name, is_external: external, driver, options, labels }
+}
+
+/// The container of a service, with the networks, volumes and secrets that a host sets up for it.
+/// `name` is the container's name.
 fn container(
     state: &ControlState,
     project: &SessionId,
     request: &ServiceRequest,
     name: &str,
 ) -> Result<ContainerSpec, ApiError> {
-    let mut run = RunRequest { name: None, restart: None, keep: true, ..request.container.clone() };
-    run.network = request.networks.first().map(|network| network.name.clone()).or(run.network);
-    // The digest decides whether an image is pulled.
-    run.options.retain(|option, values| option != "pull" || *values == ["never"]);
-    if request.build.is_some() || run.image.parse().is_ok_and(|image: ImageReference| image.is_id()) {
-        run.options.insert("pull".to_owned(), vec!["never".to_owned()]);
-    }
-    let mut container = run_spec(run, 1)?.container;
-    // Traefik and others name their services after the first two.
-    let labels =
-        [("com.docker.compose.project", project.as_str()), ("com.docker.compose.service", &request.name)];
-    let labels = labels.into_iter().chain([(SESSION_LABEL, project.as_str())]);
-    container.labels.extend(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let is_shared =
-        |name: &&str| request.global || request.volumes.iter().any(|it| it.shared && it.name == *name);
-    let volume = |it: &ServiceVolume| {
-        let ServiceVolume { name, external, driver, options, labels, .. } = it.clone();
-        VolumeSpec { name, is_external: external, driver, options, labels }
+    let mut container = run_spec(run_request(request), 1)?.container;
+    // Traefik and others name their services after Compose's two labels.
+    container.labels.insert("com.docker.compose.project".to_owned(), project.as_str().to_owned());
+    container.labels.insert("com.docker.compose.service".to_owned(), request.name.clone());
+    container.labels.insert(SESSION_LABEL.to_owned(), project.as_str().to_owned());
+
+    // Such a volume ties the project to no host: each host has its own, or all hosts share it.
+    let is_loose = |name: &&str| {
+        request.global || request.volumes.iter().any(|volume| volume.shared && volume.name == *name)
     };
+    let secrets = request.secrets.iter().map(|secret| secret_mount(state, project.as_str(), secret));
     container.service = Some(Box::new(ServiceSetup {
         project: project.to_string(),
         service: request.name.clone(),
@@ -361,14 +447,14 @@ fn container(
             ServiceRestart::OnFailure => Restart::OnFailure,
             ServiceRestart::Always => Restart::Always,
         },
-        networks: request.networks.iter().map(|it| attachment(it.clone(), [&request.name, name])).collect(),
-        volumes: request.volumes.iter().map(volume).collect(),
-        loose_volumes: container.named_volumes().into_iter().filter(is_shared).map(str::to_owned).collect(),
-        secrets: request
-            .secrets
+        networks: request
+            .networks
             .iter()
-            .map(|secret| secret_mount(state, project.as_str(), secret))
-            .collect::<Result<_, _>>()?,
+            .map(|network| attachment(network.clone(), [&request.name, name]))
+            .collect(),
+        volumes: request.volumes.iter().map(volume_spec).collect(),
+        loose_volumes: container.named_volumes().into_iter().filter(is_loose).map(str::to_owned).collect(),
+        secrets: secrets.collect::<Result<_, _>>()?,
         hooks: Hooks { post_start: hooks(&request.post_start)?, pre_stop: hooks(&request.pre_stop)? }.into(),
         ..ServiceSetup::default()
     }));

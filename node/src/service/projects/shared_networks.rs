@@ -1,4 +1,6 @@
 //! Keeps the projects on one network together when users deploy, move or fail over one of them.
+//!
+//! A Docker network ends at its host, so such projects, called *neighbours*, must share a host.
 
 use longshore_api::types::*;
 use longshore_core::NodeId;
@@ -7,67 +9,103 @@ use longshore_model::projects::{
     self as model, Deployment, Hold, HostState, Neighbour, Project, ProjectInfo,
 };
 
+use super::{conflict, is_ready};
 use crate::service::NodeApi;
 use crate::service::points::sessions::parse_session;
 use crate::service::views::list_names;
 
-/// The projects besides `name`.
-pub(super) fn others(name: &SessionId, all: &[ProjectInfo]) -> Vec<Neighbour> {
+/// The networks and hosts of all projects besides `name`.
+pub(super) fn other_projects(name: &SessionId, all: &[ProjectInfo]) -> Vec<Neighbour> {
     all.iter().filter(|info| info.project.name != *name).filter_map(|info| info.project.neighbour()).collect()
 }
 
+/// The jobs that take other projects along with a move or a failover.
+#[derive(Default)]
+struct CompanionJobs {
+    jobs: Vec<CompanionJob>,
+    /// The data that these jobs discard, in words.
+    discards: Vec<String>,
+}
+
+/// The projects with data that share a network and the host with the project `name`.
+fn companions_with_data<'a>(name: &SessionId, all: &'a [Neighbour]) -> Vec<&'a Neighbour> {
+    let Some(own) = all.iter().find(|project| project.name == name.as_str()) else { return Vec::new() };
+    let mut companions = own.companions(all);
+    companions.retain(|other| other.hold == Hold::Data && other.home == own.home);
+    companions
+}
+
 impl NodeApi {
-    /// Sends a project without data to the host of those on its networks, and returns that host.
-    /// `is_chosen`: the user has named the host of `deployment`.
+    /// Sends a new project without data to the host of the projects on its networks, and refuses an
+    /// `--on` that would part them. Returns that host if it was chosen here, and takes new work.
     pub(super) fn join_neighbours(
         &self,
-        (deployment, is_chosen): (&mut Deployment, bool),
-        (services, known): (&[model::Service], Option<&Project>),
+        deployment: &mut Deployment,
+        request: &DeployRequest,
+        services: &[model::Service],
+        known: Option<&Project>,
         others: &[Neighbour],
     ) -> Result<Option<NodeId>, ApiError> {
-        let has_data = |project: &Project| services.iter().any(|it| !project.data_of(it).is_empty());
+        let has_data =
+            |project: &Project| services.iter().any(|service| !project.data_of(service).is_empty());
         if !deployment.found.is_empty() || known.is_some_and(has_data) {
             return Ok(None);
         }
-        let (hosts, networks) = (self.work.projects.hosts(), Neighbour::networks_of(services));
-        let is_lost = |node| hosts.state(node) == HostState::Lost;
+
+        // Of the projects on these networks, the one that is hardest to move chooses the host.
+        let hosts = self.work.projects.hosts();
+        let networks = Neighbour::networks_of(services);
         let own = Neighbour { name: String::new(), networks, hold: Hold::Nothing, home: None, standby: None };
-        let Some((guide, home)) = own.guide(others, is_lost).and_then(|it| Some((it, it.home?))) else {
+        let is_lost = |node| hosts.state(node) == HostState::Lost;
+        let Some(guide) = own.guide(others, is_lost) else { return Ok(None) };
+        let Some(home) = guide.home else { return Ok(None) };
+
+        if let Some(chosen) = deployment.home {
+            let has_companion_there = own.companions(others).iter().any(|other| other.home == Some(chosen));
+            if request.on.is_some() && !has_companion_there {
+                return Err(self.cannot_leave_neighbour(guide, home));
+            }
             return Ok(None);
-        };
-        let is_there = |node| own.companions(others).iter().any(|it| it.home == Some(node));
-        match deployment.home {
-            Some(node) if is_chosen && !is_there(node) => {
-                let (name, host) = (&guide.name, self.node_name(home));
-                let hint = match guide.hold {
-                    Hold::Data => format!("leave out --on; `longshore project move {name}` moves them all"),
-                    _ => format!("leave out --on; `longshore node drain {host}` moves them all"),
-                };
-                let message = format!("the project shares a network with {name}, which is on {host}");
-                Err(ApiError::new(ErrorCode::Conflict, message).hint(hint))
-            }
-            // The plan moves one that runs already.
-            None if known.is_none_or(|it| it.services.is_empty()) => {
-                deployment.home = Some(home);
-                Ok(deployment.home.filter(|home| hosts.state(*home) == HostState::Ready))
-            }
-            _ => Ok(None),
         }
+        // The planner moves a project that runs already.
+        if known.is_some_and(|project| !project.services.is_empty()) {
+            return Ok(None);
+        }
+        deployment.home = Some(home);
+        Ok(is_ready(&hosts, home).then_some(home))
+    }
+
+    /// The error for an `--on` that names another host than `home`, on which `neighbour` runs.
+    fn cannot_leave_neighbour(&self, neighbour: &Neighbour, home: NodeId) -> ApiError {
+        let name = &neighbour.name;
+        let host = self.node_name(home);
+        let hint = match neighbour.hold {
+            Hold::Data => format!("leave out --on; `longshore project move {name}` moves them all"),
+            _ => format!("leave out --on; `longshore node drain {host}` moves them all"),
+        };
+        conflict(format!("the project shares a network with {name}, which is on {host}"), hint)
     }
 
     /// One sentence for each project that `own` cannot reach on a network that they share.
-    pub(super) fn apart(&self, own: &Neighbour) -> Vec<String> {
+    pub(super) fn unreachable_neighbours(&self, own: &Neighbour) -> Vec<String> {
         let others = self.work.projects.neighbours();
         if others.is_alone(own) {
             return Vec::new();
         }
-        let host = |it: &Neighbour| it.home.map(|node| self.node_name(node)).unwrap_or_default();
-        let sentence = |(other, network): (&Neighbour, &String)| {
-            let (own, other) =
-                (format!("{} on {}", own.name, host(own)), format!("{} on {}", other.name, host(other)));
-            format!("{own} and {other} are apart, although they share the network {network}")
+        let with_host = |project: &Neighbour| {
+            let host = project.home.map(|node| self.node_name(node)).unwrap_or_default();
+            format!("{} on {host}", project.name)
         };
-        own.apart(others.all()).map(sentence).collect()
+
+        let mut sentences = Vec::new();
+        for (other, network) in own.apart(others.all()) {
+            sentences.push(format!(
+                "{} and {} are apart, although they share the network {network}",
+                with_host(own),
+                with_host(other)
+            ));
+        }
+        sentences
     }
 
     /// Begins a job of a session. A move or a failover takes along the projects with data that
@@ -78,48 +116,59 @@ impl NodeApi {
         asked: JobSubmission,
     ) -> Result<JobPlan, ApiError> {
         let all = self.work.projects.neighbours().all().clone();
-        let own = all.iter().find(|it| it.name == name.as_str());
-        let own = own.filter(|_| matches!(asked.kind, JobKind::Move | JobKind::Failover));
-        let mut companions = own.map(|own| own.companions(&all)).unwrap_or_default();
-        companions.retain(|it| it.hold == Hold::Data && own.is_some_and(|own| own.home == it.home));
+        let changes_host = matches!(asked.kind, JobKind::Move | JobKind::Failover);
+        let companions = if changes_host { companions_with_data(&name, &all) } else { Vec::new() };
         if companions.is_empty() {
             return Box::pin(self.submit_job(name, asked)).await;
         }
+
+        // A dry run chooses the destination, so that all projects get the same one.
         let trial = JobSubmission { dry_run: true, ..asked.clone() };
         let to = Box::pin(self.submit_job(name.clone(), trial)).await?.to;
         let asked = JobSubmission { to: Some(to), ..asked };
-        let submit = async |dry_run| {
-            let mut jobs = Vec::new();
-            let mut discards = Vec::new();
-            for other in &companions {
-                let asked = JobSubmission { point: None, dry_run, ..asked.clone() };
-                let begun = Box::pin(self.submit_job(parse_session(&other.name)?, asked)).await;
-                let refusal = begun.as_ref().err().map(|error| error.message.clone());
-                let losses = begun.iter().flat_map(|plan| &plan.discards);
-                discards.extend(losses.map(|loss| format!("in {}, {loss}", other.name)));
-                jobs.push(CompanionJob {
-                    session: other.name.clone(),
-                    job: begun.ok().and_then(|it| it.job),
-                    refusal,
-                });
-            }
-            Ok::<_, ApiError>(JobPlan { along: jobs, discards, ..JobPlan::default() })
-        };
-        // A failover must not wait for a project that cannot follow.
+
+        // A move takes all projects or none. A failover must not wait for one that cannot follow.
         if asked.kind == JobKind::Move {
-            check_all_can_move(&name, &submit(true).await?.along)?;
+            let trial = JobSubmission { dry_run: true, ..asked.clone() };
+            check_all_can_move(&name, &self.submit_for_companions(&companions, &trial).await?.jobs)?;
         }
+
         let mut plan = Box::pin(self.submit_job(name, asked.clone())).await?;
-        let JobPlan { along, discards, .. } = submit(asked.dry_run).await?;
-        plan.discards.extend(discards);
-        Ok(JobPlan { along, ..plan })
+        let along = self.submit_for_companions(&companions, &asked).await?;
+        plan.discards.extend(along.discards);
+        plan.along = along.jobs;
+        Ok(plan)
+    }
+
+    /// Submits the same job for each companion. A refusal of one does not stop the others.
+    async fn submit_for_companions(
+        &self,
+        companions: &[&Neighbour],
+        asked: &JobSubmission,
+    ) -> Result<CompanionJobs, ApiError> {
+        let mut along = CompanionJobs::default();
+        for other in companions {
+            // A recovery point that the user has named belongs to the first project only.
+            let asked = JobSubmission { point: None, ..asked.clone() };
+            let session = other.name.clone();
+            match Box::pin(self.submit_job(parse_session(&other.name)?, asked)).await {
+                Ok(plan) => {
+                    along.discards.extend(plan.discards.iter().map(|loss| format!("in {session}, {loss}")));
+                    along.jobs.push(CompanionJob { session, job: plan.job, refusal: None });
+                }
+                Err(error) => {
+                    along.jobs.push(CompanionJob { session, job: None, refusal: Some(error.message) })
+                }
+            }
+        }
+        Ok(along)
     }
 }
 
 fn check_all_can_move(name: &SessionId, jobs: &[CompanionJob]) -> Result<(), ApiError> {
-    let (stuck, reasons): (Vec<&str>, Vec<&str>) =
-        jobs.iter().filter_map(|it| Some((it.session.as_str(), it.refusal.as_deref()?))).unzip();
-    let Some(why) = reasons.first() else { return Ok(()) };
+    let Some(why) = jobs.iter().find_map(|job| job.refusal.as_deref()) else { return Ok(()) };
+    let stuck =
+        Vec::from_iter(jobs.iter().filter(|job| job.refusal.is_some()).map(|job| job.session.as_str()));
     let message = format!("{name} shares a network with {}, which cannot move: {why}", list_names(&stuck));
-    Err(ApiError::new(ErrorCode::Conflict, message).hint("nothing was changed"))
+    Err(conflict(message, "nothing was changed"))
 }

@@ -1,70 +1,102 @@
-//! Tells users where the relative paths and the anonymous volumes of a project are.
+//! Tells users where the relative paths and the anonymous volumes of a project are. The model calls
+//! such a mount a *spot*, and a *store* once it has data.
 
 use std::collections::BTreeMap;
 
 use longshore_api::types::StoreView;
 use longshore_model::container::{Spot, folder_volume, written_path};
-use longshore_model::projects::{HostState, Hosts, Pin, ProjectInfo, spot_of};
+use longshore_model::projects::{Hosts, Pin, Project, ProjectInfo, ProjectSpot, spot_of};
 
+use super::is_away;
 use crate::ports::FolderState;
 use crate::service::NodeApi;
 
+/// How a project uses one spot.
+struct SpotUse {
+    /// The spot's name among the volumes of its host.
+    volume: String,
+    /// The services that can write to it.
+    writers: Vec<String>,
+}
+
+/// The folders that a project's services mount, and the other spots that have data.
+fn mounted_spots(info: &ProjectInfo) -> BTreeMap<ProjectSpot, SpotUse> {
+    let mut all = BTreeMap::new();
+    for service in &info.project.services {
+        // The newest container has the names that a restore or a move has given to its volumes.
+        let newest_run = info.runs_of(&service.name).next_back();
+        let setup = newest_run.and_then(|run| run.service()).unwrap_or(service.setup());
+
+        let mut add = |spot: &Spot, volume: String| {
+            let used =
+                all.entry(spot_of(&service.name, spot)).or_insert(SpotUse { volume, writers: Vec::new() });
+            if setup.writes_to(spot) && !used.writers.contains(&service.name) {
+                used.writers.push(service.name.clone());
+            }
+        };
+        for store in &setup.data.stores {
+            add(&store.spot, store.volume.clone());
+        }
+        for source in setup.data.sources.iter().filter(|source| !source.is_file) {
+            add(&Spot::Folder(source.path.clone()), folder_volume(&setup.project, &source.path));
+        }
+    }
+    all
+}
+
 impl NodeApi {
-    /// Single files are left out until they are data. Locations are only asked between deploys.
+    /// Where a project's folders and anonymous volumes are. Single files count once they have data.
     pub(super) async fn store_views(&self, info: &ProjectInfo, hosts: &Hosts) -> Vec<StoreView> {
-        let (project, mut all) = (&info.project, BTreeMap::new());
-        if project.services.is_empty() && !project.stores.written.is_empty() {
-            // Only the session knows the names after a restore or a move.
-            let Ok(session) = self.session(&project.name, false).await else { return Vec::new() };
-            for (key, given) in &project.stores.written {
-                let volume = session.as_ref().map_or(given.as_str(), |it| it.session.engine_name(given));
-                all.insert(key.clone(), (volume.to_owned(), Vec::new()));
-            }
-        }
-        for service in &project.services {
-            let setup = info
-                .runs_of(&service.name)
-                .next_back()
-                .and_then(|run| run.service())
-                .unwrap_or(service.setup());
-            let folders = setup.data.sources.iter().filter(|source| !source.is_file);
-            let folders =
-                folders.map(|it| (Spot::Folder(it.path.clone()), folder_volume(&setup.project, &it.path)));
-            for (spot, volume) in
-                setup.data.stores.iter().map(|it| (it.spot.clone(), it.volume.clone())).chain(folders)
-            {
-                let (_, writers) = all.entry(spot_of(&service.name, &spot)).or_insert((volume, Vec::new()));
-                if setup.writes_to(&spot) && !writers.contains(&service.name) {
-                    writers.push(service.name.clone());
-                }
-            }
-        }
+        let project = &info.project;
+        let spots = if project.services.is_empty() {
+            self.spots_after_down(project).await
+        } else {
+            mounted_spots(info)
+        };
+
         let mut views = Vec::new();
-        for (key, (volume, writers)) in all {
-            let placed =
-                project.stores.written.get(&key).and_then(|given| project.data.get(&Pin::of_volume(given)));
-            let Some(node) = placed.copied().or(project.home) else { continue };
-            let (mount, is_volume) = match &key.1 {
-                Spot::Volume(target) => (target.clone(), true),
-                Spot::Folder(path) => (written_path(path), false),
-            };
-            let is_there = !project.phase.is_rolling()
-                && !matches!(hosts.state(node), HostState::Lost | HostState::Silent);
-            let found = if is_there && !is_volume {
-                self.work.projects.locate(node, volume.clone()).await
-            } else {
-                None
-            };
+        for (key, SpotUse { volume, writers }) in spots {
+            let given = project.stores.written.get(&key);
+            let data_host = given.and_then(|given| project.data.get(&Pin::of_volume(given))).copied();
+            let Some(node) = data_host.or(project.home) else { continue };
+            let (_, spot) = key;
+            let is_volume = matches!(spot, Spot::Volume(_));
+
+            // Only its host knows the path of a folder, and is asked only between deploys.
+            let asks_host = !is_volume && !project.phase.is_rolling() && !is_away(hosts, node);
+            let found = if asks_host { self.work.projects.locate(node, volume.clone()).await } else { None };
             views.push(StoreView {
-                mount,
+                mount: match spot {
+                    Spot::Volume(target) => target,
+                    Spot::Folder(path) => written_path(&path),
+                },
                 is_volume,
                 writers,
-                is_data: placed.is_some(),
+                is_data: data_host.is_some(),
                 node: self.node_name(node),
-                in_place: found.as_ref().is_some_and(|it| it.state == FolderState::InPlace),
-                location: if is_volume { volume } else { found.map(|it| it.path).unwrap_or_default() },
+                in_place: found.as_ref().is_some_and(|folder| folder.state == FolderState::InPlace),
+                location: if is_volume {
+                    volume
+                } else {
+                    found.map(|folder| folder.path).unwrap_or_default()
+                },
             });
         }
         views
+    }
+
+    /// The spots in which a removed project has left data.
+    async fn spots_after_down(&self, project: &Project) -> BTreeMap<ProjectSpot, SpotUse> {
+        let mut all = BTreeMap::new();
+        if project.stores.written.is_empty() {
+            return all;
+        }
+        // Without containers, only the session knows the names after a restore or a move.
+        let Ok(info) = self.session_without_values(&project.name).await else { return all };
+        for (key, given) in &project.stores.written {
+            let volume = info.as_ref().map_or(given.as_str(), |info| info.session.engine_name(given));
+            all.insert(key.clone(), SpotUse { volume: volume.to_owned(), writers: Vec::new() });
+        }
+        all
     }
 }

@@ -10,19 +10,22 @@ use crate::host::usage::{Span, StepMean};
 use crate::service::{NodeApi, group_error};
 
 impl NodeApi {
+    /// The CPU time, memory and requests of a project, summed over all hosts for each step of time.
     pub(super) async fn gather_usage(&self, name: &str, span: UsageSpan) -> Result<ProjectUsage, ApiError> {
         until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
         let deploys = self.project_named(name).await?.project.history();
         // Earlier samples are those of a removed project with the same name.
-        let created_ms = deploys.first().filter(|it| it.revision == 1).map_or(0, |it| it.unix_ms);
+        let created_ms =
+            deploys.first().filter(|deploy| deploy.revision == 1).map_or(0, |deploy| deploy.unix_ms);
+
         let span = if span == UsageSpan::Day { Span::Day } else { Span::Hour };
         let step_ms = span.step_ms();
-        let present = Runtime::unix_time_ms() / step_ms;
+        let present_step = Runtime::unix_time_ms() / step_ms;
 
         let mut sums: BTreeMap<u64, UsageSample> = BTreeMap::new();
         let add = |_: NodeId, means: Vec<StepMean>| {
             for mean in means.into_iter().filter(|mean| mean.steps_ago < span.steps()) {
-                let at_ms = present.saturating_sub(mean.steps_ago) * step_ms;
+                let at_ms = present_step.saturating_sub(mean.steps_ago) * step_ms;
                 let sum = sums.entry(at_ms).or_default();
                 sum.at_ms = at_ms;
                 sum.processors += mean.cpu_us_a_second as f64 / 1e6;

@@ -10,13 +10,13 @@ use longshore_model::messages::container_state;
 use longshore_model::operations::{CopyState, Kept, KeptCopy};
 use longshore_model::projects::{self as model, *};
 
-use super::ports;
+use super::{is_away, list_of, ports};
 use crate::containers::projects::ProxyState;
 use crate::service::NodeApi;
-use crate::service::views::list_names;
 
 /// Projects whose hosts are asked at a time.
 const PROJECTS_AT_ONCE: usize = 32;
+/// The states in which a container counts as ready.
 const READY: [&str; 3] = ["running", "healthy", "completed"];
 
 fn state_of(info: &ProjectInfo) -> ProjectState {
@@ -31,35 +31,55 @@ fn state_of(info: &ProjectInfo) -> ProjectState {
     }
 }
 
-fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: Option<&Seen>) -> String {
-    let container = seen.map(|seen| seen.containers.iter().rfind(|it| it.origin.sub == copy.part));
-    let has_ports =
-        run.service().and_then(|it| project.service(&it.service)).is_some_and(|it| it.has_ports());
-    let word = match (&copy.state, container) {
+/// Whether a project has services, and no deploy is under way.
+fn is_settled(info: &ProjectInfo) -> bool {
+    !info.project.phase.is_rolling() && !info.project.services.is_empty()
+}
+
+/// The container of a copy, among those that its host has reported.
+fn container_of<'a>(copy: &KeptCopy, seen: &'a BTreeMap<NodeId, Seen>) -> Option<&'a SeenContainer> {
+    seen.get(&copy.node)?.containers.iter().rfind(|container| container.origin.sub == copy.part)
+}
+
+/// The state of a container in words. The record decides first, and then what its host has seen.
+fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: &BTreeMap<NodeId, Seen>) -> String {
+    let container = container_of(copy, seen);
+    let is_running = container.is_some_and(|container| container.running_ms.is_some());
+    let word = match &copy.state {
         _ if project.is_completed(run, copy) => "completed",
-        (CopyState::Exited { code }, _) => return container_state::exited(*code),
-        (_, Some(Some(SeenContainer { running_ms: Some(_), .. }))) if run.stopped => "stopping",
+        CopyState::Exited { code } => return container_state::exited(*code),
+        _ if run.stopped && is_running => "stopping",
         _ if run.stopped => "stopped",
-        (CopyState::Down { why, .. }, _) => return container_state::down(why),
-        (CopyState::Starting, _) => "starting",
-        (_, None) => {
+        CopyState::Down { why, .. } => return container_state::down(why),
+        CopyState::Starting => "starting",
+        _ if !seen.contains_key(&copy.node) => {
             longshore_core::mutant!("call-a-silent-host-running" => return "running".to_owned());
             "unknown"
         }
-        (_, Some(Some(SeenContainer { running_ms: Some(_), health, .. }))) => match health {
+        _ => state_on_host(project, run, container),
+    };
+    word.to_owned()
+}
+
+/// The state of a container that should run, and whose host has answered.
+fn state_on_host(project: &Project, run: &Kept, container: Option<&SeenContainer>) -> &'static str {
+    let service = run.service().and_then(|setup| project.service(&setup.service));
+    let has_ports = service.is_some_and(|service| service.has_ports());
+    match container {
+        Some(SeenContainer { running_ms: Some(_), health, .. }) => match health {
             Health::Unchecked => "running",
             Health::Starting => "starting",
             Health::Healthy => "healthy",
             Health::Unhealthy => "unhealthy",
         },
-        // A loop between two of its runs.
-        (_, Some(Some(SeenContainer { exit_code: Some(0), .. }))) if !has_ports => "completed",
-        (_, Some(_)) => "restarting",
-    };
-    word.to_owned()
+        // A task that its restart policy repeats is between two runs.
+        Some(SeenContainer { exit_code: Some(0), .. }) if !has_ports => "completed",
+        _ => "restarting",
+    }
 }
 
-/// A warning for each service whose clients find no listener. During a deploy, the gate says that.
+/// A warning for each service that does not listen on a port to which its clients are sent. During
+/// a deploy, the health gate says that.
 fn missing_listeners(info: &ProjectInfo, seen: &BTreeMap<NodeId, Seen>) -> Vec<String> {
     if info.project.phase.is_rolling() {
         return Vec::new();
@@ -67,10 +87,7 @@ fn missing_listeners(info: &ProjectInfo, seen: &BTreeMap<NodeId, Seen>) -> Vec<S
     let warning = |service: &model::Service| {
         let runs = info.runs_of(&service.name).filter(|run| !run.stopped);
         let mut serving = runs.flat_map(|run| &run.copies).filter(|copy| !copy.is_relocating());
-        let port = serving.find_map(|copy| {
-            let container = seen.get(&copy.node)?.containers.iter().rfind(|it| it.origin.sub == copy.part)?;
-            container.unserved_port(service)
-        })?;
+        let port = serving.find_map(|copy| container_of(copy, seen)?.unserved_port(service))?;
         let setting = if service.web.routes.is_empty() { "`ports`" } else { "`x-longshore: {port: NUMBER}`" };
         Some(format!(
             "{} does not listen on port {port}; unless it is still starting, let it listen on 0.0.0.0, \
@@ -90,23 +107,76 @@ fn undelivered_files(seen: &BTreeMap<NodeId, Seen>) -> BTreeSet<String> {
         )
     };
     let containers = seen.values().flat_map(|seen| &seen.containers);
-    containers.map(|it| &*it.undelivered).filter(|files| !files.is_empty()).map(warning).collect()
+    containers
+        .map(|container| &*container.undelivered)
+        .filter(|files| !files.is_empty())
+        .map(warning)
+        .collect()
+}
+
+/// The warnings about a project that follow from its record and its containers. `outdated` are the
+/// services of which only older versions run.
+fn warnings(info: &ProjectInfo, outdated: &[&str], seen: &BTreeMap<NodeId, Seen>) -> Vec<String> {
+    let project = &info.project;
+    let mut warnings = Vec::from_iter(project.refusal.iter().cloned());
+    for name in outdated {
+        warnings.push(format!("{name} runs the version of an older deploy; deploy again"));
+    }
+    for service in project.ahead_of_their_data() {
+        warnings.push(format!(
+            "{} runs on data from before its pre_start; `longshore up` runs that again, and `longshore history {}` lists the deploys for a rollback",
+            service.name, project.name
+        ));
+    }
+    warnings.extend(missing_listeners(info, seen));
+    warnings.extend(undelivered_files(seen));
+    warnings
+}
+
+/// The hosts that should have containers of a project, and that respond.
+fn hosts_to_ask(info: &ProjectInfo, hosts: &Hosts) -> Vec<NodeId> {
+    let copies = info.runs.iter().flat_map(|run| run.wanted());
+    let nodes: BTreeSet<NodeId> = copies.map(|(_, copy)| copy.node).collect();
+    nodes.into_iter().filter(|node| !is_away(hosts, *node)).collect()
+}
+
+/// What one host's proxy reports about the project of `view`, beyond the problems in that view.
+fn proxy_remarks(proxy: &ProxyState, view: &ProjectView) -> Vec<String> {
+    // A problem is written as `WHAT; REMEDY`.
+    let is_known = |what: &str| view.problems.iter().any(|known| known.split(';').next() == Some(what));
+
+    let mut remarks = ports::unserved(proxy, &view.name);
+    for remark in proxy.remarks.iter() {
+        if remark.project == view.name && !is_known(&remark.what) {
+            remarks.push(format!("{}; {}", remark.what, remark.remedy));
+        }
+    }
+    remarks
+}
+
+/// Whether a proxy runs, and has not failed to open this port of a project.
+fn serves(proxy: &ProxyState, project: &str, port: u16) -> bool {
+    !proxy.is_down && !proxy.conflicts.iter().any(|(name, taken, _)| name == project && *taken == port)
 }
 
 impl NodeApi {
+    /// The views of these projects, in the same order. Asks their hosts, and all proxies.
     pub(super) async fn project_views(&self, all: Vec<ProjectInfo>) -> Vec<ProjectView> {
         let hosts = self.work.projects.hosts();
-        let is_settled =
-            |info: &ProjectInfo| !info.project.phase.is_rolling() && !info.project.services.is_empty();
+        // Only settled projects show the problems of proxies.
         let nodes = if all.iter().any(is_settled) { self.alive_members() } else { Vec::new() };
         let proxies = self.work.projects.proxies(nodes).await;
-        let (hosts, proxies) = (&hosts, &proxies);
+
+        // The futures below take these by value, so they must be references.
+        let hosts = &hosts;
+        let proxies = &proxies;
         let view = |info: ProjectInfo| async move {
             let mut view = self.project_view(&info, hosts).await;
             if is_settled(&info) {
-                self.add_problems(&mut view, &info.project, proxies);
-                let own = info.project.neighbour();
-                view.problems.extend(own.iter().flat_map(|own| self.apart(own)));
+                self.add_proxy_problems(&mut view, &info.project, proxies);
+                if let Some(own) = info.project.neighbour() {
+                    view.problems.extend(self.unreachable_neighbours(&own));
+                }
             }
             view
         };
@@ -114,41 +184,29 @@ impl NodeApi {
     }
 
     async fn project_view(&self, info: &ProjectInfo, hosts: &Hosts) -> ProjectView {
-        let (project, projects) = (&info.project, &self.work.projects);
-        let nodes: BTreeSet<NodeId> =
-            info.runs.iter().flat_map(|run| run.wanted()).map(|(_, copy)| copy.node).collect();
-        let answers = |node: &NodeId| !matches!(hosts.state(*node), HostState::Lost | HostState::Silent);
-        let mut seen = projects.look_at(info, nodes.into_iter().filter(answers).collect()).await;
+        let project = &info.project;
+        let projects = &self.work.projects;
+        let mut seen = projects.look_at(info, hosts_to_ask(info, hosts)).await;
+        // The leader's own planning function tells what each service waits for.
         let mut plan = projects.plan(info, hosts, &mut seen, |_| false).await;
-        let may_read_logs = self.core.group.with_state(|state| {
-            let home = project.home.and_then(|home| state.membership.get(home)).map(|it| &it.profile.labels);
-            let (session, owner) = (Some(project.name.as_str()), Some(state.access.owner(&project.owner)));
-            let check = |node: Option<&_>| {
-                self.caller.rights.check(Permission::Logs, Target { session, node, owner })
-            };
-            check(None)?;
-            project.all_services().try_for_each(|service| {
-                // Spread replicas may run on any node with the required labels.
-                let labels = service.places.requirements.labels.iter().cloned();
-                let required = labels.filter_map(|it| Some((it.key, it.value?))).collect();
-                check(if service.is_spread(&project.services) { Some(&required) } else { home })
-            })
-        });
+        let may_read_output = self.may_read_output_of(project);
         let outdated = project.outdated_services(&Vec::from_iter(&info.runs));
-        let remark = |name: &&str| format!("{name} runs the version of an older deploy; deploy again");
-        let unmigrated = project.ahead_of_their_data().map(|it| {
-            format!(
-                "{} runs on data from before its pre_start; `longshore up` runs that again, and `longshore history {}` lists the deploys for a rollback",
-                it.name, project.name
-            )
-        });
-        let services = project.services.iter().map(|service| {
-            let view = self.service_view(info, service, &seen);
-            let ready = if outdated.contains(&&*service.name) { 0 } else { view.ready };
-            ServiceView { waiting: plan.waits.remove(&service.name), ready, ..view }
-        });
-        let (jobs, services) =
-            services.partition(|it| project.service(&it.name).is_some_and(model::Service::is_on_demand));
+
+        let mut services = Vec::new();
+        let mut jobs = Vec::new();
+        for service in &project.services {
+            let mut view = self.service_view(info, service, &seen);
+            view.waiting = plan.waits.remove(&service.name);
+            if outdated.contains(&service.name.as_str()) {
+                view.ready = 0;
+            }
+            if service.is_on_demand() {
+                jobs.push(view);
+            } else {
+                services.push(view);
+            }
+        }
+
         ProjectView {
             name: project.name.to_string(),
             state: state_of(info),
@@ -156,36 +214,58 @@ impl NodeApi {
             origin: project.origin.clone(),
             deployed_at_ms: project.unix_ms,
             host: project.home.map(|node| self.node_name(node)),
-            standby: project.standby.filter(|it| it.is_ready).map(|it| self.node_name(it.node)),
-            data: match project.services.is_empty() {
-                true => project.data.clone(),
-                false => project.pins(),
-            }
-            .into_iter()
-            .map(|(pin, node)| (pin.to_string(), self.node_name(node)))
-            .collect(),
+            standby: project
+                .standby
+                .filter(|standby| standby.is_ready)
+                .map(|standby| self.node_name(standby.node)),
+            data: self.data_hosts(project),
             services,
             jobs,
             repository: project.daily.repository.clone(),
             stores: self.store_views(info, hosts).await,
-            failure: project.failure.clone().map(|it| DeployFailure {
-                service: it.service,
-                why: it.why,
-                output: if may_read_logs.is_ok() { it.output } else { String::new() },
+            failure: project.failure.clone().map(|failure| DeployFailure {
+                service: failure.service,
+                why: failure.why,
+                output: if may_read_output { failure.output } else { String::new() },
             }),
             blocked: plan.is_blocked || project.refusal.is_some(),
-            problems: project
-                .refusal
-                .iter()
-                .cloned()
-                .chain(outdated.iter().map(remark))
-                .chain(unmigrated)
-                .chain(missing_listeners(info, &seen))
-                .chain(undelivered_files(&seen))
-                .collect(),
+            problems: warnings(info, &outdated, &seen),
             unserved_ports: Vec::new(),
             stale: false,
         }
+    }
+
+    /// The host of each volume and folder that a project uses. After `down`: of all that it has
+    /// left.
+    fn data_hosts(&self, project: &Project) -> BTreeMap<String, String> {
+        let data = if project.services.is_empty() { project.data.clone() } else { project.pins() };
+        data.into_iter().map(|(pin, node)| (pin.to_string(), self.node_name(node))).collect()
+    }
+
+    /// Whether the client may read the logs of all containers of a project. The failure of a deploy
+    /// quotes the output of one of them.
+    fn may_read_output_of(&self, project: &Project) -> bool {
+        self.core.group.with_state(|state| {
+            let session = Some(project.name.as_str());
+            let owner = Some(state.access.owner(&project.owner));
+            let may_read_on = |node: Option<&_>| {
+                self.caller.rights.check(Permission::Logs, Target { session, node, owner }).is_ok()
+            };
+            let home = project.home.and_then(|home| state.membership.get(home));
+            let home_labels = home.map(|member| &member.profile.labels);
+
+            may_read_on(None)
+                && project.all_services().all(|service| {
+                    // Spread replicas may run on any node with the required labels.
+                    let labels = service.places.requirements.labels.iter().cloned();
+                    let required = labels.filter_map(|label| Some((label.key, label.value?))).collect();
+                    may_read_on(if service.is_spread(&project.services) {
+                        Some(&required)
+                    } else {
+                        home_labels
+                    })
+                })
+        })
     }
 
     fn service_view(
@@ -194,37 +274,30 @@ impl NodeApi {
         service: &model::Service,
         seen: &BTreeMap<NodeId, Seen>,
     ) -> ServiceView {
-        let found =
-            |copy: &KeptCopy| seen.get(&copy.node)?.containers.iter().rfind(|it| it.origin.sub == copy.part);
-        let copies = info
-            .runs_of(&service.name)
-            .filter(|_| !service.is_on_demand())
-            .flat_map(|run| run.wanted().map(move |(index, copy)| (run, index, copy)));
-        let container = |(run, index, copy): (&Kept, usize, &KeptCopy)| ServiceContainerView {
-            name: run.spec.container_name(run.run, index as u32),
-            node: if copy.is_placed() { self.node_name(copy.node) } else { String::new() },
-            state: container_state(&info.project, run, copy, seen.get(&copy.node)),
-            current: run.service().is_some_and(|setup| setup.version == service.version()),
-            created_at_ms: found(copy).map(|it| *it.created_unix_s * 1_000).filter(|ms| *ms > 0),
-            restarts: found(copy).map(|it| *it.restarts),
-            exit_code: found(copy).and_then(|it| it.exit_code),
-        };
-        let containers: Vec<ServiceContainerView> = copies.map(container).collect();
+        // The containers of a job are listed with the project's one-off runs.
+        let containers =
+            if service.is_on_demand() { Vec::new() } else { self.container_views(info, service, seen) };
         let wanted = match service.copies {
             Copies::Replicas(count) => count,
             Copies::Global => {
-                containers.iter().map(|it| &it.node).collect::<BTreeSet<_>>().len().max(1) as u32
+                let nodes: BTreeSet<&String> = containers.iter().map(|container| &container.node).collect();
+                nodes.len().max(1) as u32
             }
         };
-        let ready = containers.iter().filter(|it| READY.contains(&&*it.state)).count() as u32;
+        let ready = if info.project.has_completed(service, info.runs.iter()) {
+            wanted
+        } else {
+            containers.iter().filter(|container| READY.contains(&container.state.as_str())).count() as u32
+        };
+
         ServiceView {
             name: service.name.clone(),
             image: service.container.unpinned().image.familiar(),
             wanted,
-            ready: if info.project.has_completed(service, info.runs.iter()) { wanted } else { ready },
+            ready,
             ports: ports::describe(service),
             urls: self.core.group.with_state(|state| {
-                service.web.routes.iter().map(|it| state.ingress.settings.url_of(it)).collect()
+                service.web.routes.iter().map(|route| state.ingress.settings.url_of(route)).collect()
             }),
             containers,
             waiting: None,
@@ -233,41 +306,68 @@ impl NodeApi {
         }
     }
 
-    /// Hosts with the same problem share a line.
-    fn add_problems(
+    /// The containers of a service, also those of other versions during an update.
+    fn container_views(
+        &self,
+        info: &ProjectInfo,
+        service: &model::Service,
+        seen: &BTreeMap<NodeId, Seen>,
+    ) -> Vec<ServiceContainerView> {
+        let mut views = Vec::new();
+        for run in info.runs_of(&service.name) {
+            for (index, copy) in run.wanted() {
+                let on_host = container_of(copy, seen);
+                // A host with an earlier release reports the time 0.
+                let created_ms = on_host.map(|container| *container.created_unix_s * 1_000);
+                views.push(ServiceContainerView {
+                    name: run.spec.container_name(run.run, index as u32),
+                    node: if copy.is_placed() { self.node_name(copy.node) } else { String::new() },
+                    state: container_state(&info.project, run, copy, seen),
+                    current: run.service().is_some_and(|setup| setup.version == service.version()),
+                    created_at_ms: created_ms.filter(|ms| *ms > 0),
+                    restarts: on_host.map(|container| *container.restarts),
+                    exit_code: on_host.and_then(|container| container.exit_code),
+                });
+            }
+        }
+        views
+    }
+
+    /// Adds what the hosts' proxies report about a project, and the ports that none of them serves.
+    fn add_proxy_problems(
         &self,
         view: &mut ProjectView,
         project: &Project,
         proxies: &BTreeMap<NodeId, ProxyState>,
     ) {
-        let mut ports: BTreeSet<u16> =
-            project.services.iter().flat_map(|it| &it.published).map(|it| it.port).collect();
-        if project.services.iter().any(|it| !it.web.routes.is_empty()) {
+        let published = project.services.iter().flat_map(|service| &service.published);
+        let mut ports: BTreeSet<u16> = published.map(|published| published.port).collect();
+        if project.services.iter().any(|service| !service.web.routes.is_empty()) {
             ports.extend(self.core.group.with_state(|state| state.ingress.settings.ports));
             view.problems.extend(self.ingress_remarks(project));
         }
-        let uses_names = project.services.iter().any(|service| service.setup().uses_names);
-        let (mut problems, mut served) = (BTreeMap::<String, Vec<String>>::new(), BTreeSet::new());
+        let needs_proxy =
+            !ports.is_empty() || project.services.iter().any(|service| service.setup().uses_names);
+
+        // Hosts with the same problem share a line.
+        let mut hosts_by_problem: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (node, proxy) in proxies {
-            let conflicts = || proxy.conflicts.iter().filter(|(name, ..)| *name == view.name);
-            let general = proxy.problems.iter().filter(|_| uses_names || !ports.is_empty()).cloned();
-            let is_known =
-                |what: &str| view.problems.iter().any(|known| known.split(';').next() == Some(what));
-            let remarks = proxy.remarks.iter().filter(|it| it.project == view.name && !is_known(&it.what));
-            let remarks = remarks.map(|it| format!("{}; {}", it.what, it.remedy));
-            for problem in ports::unserved(proxy, &view.name).into_iter().chain(remarks).chain(general) {
-                problems.entry(problem).or_default().push(self.node_name(*node));
+            let mut problems = proxy_remarks(proxy, view);
+            if needs_proxy {
+                problems.extend(proxy.problems.iter().cloned());
             }
-            served.extend(
-                ports.iter().filter(|port| !proxy.is_down && conflicts().all(|(_, taken, _)| taken != *port)),
-            );
+            for problem in problems {
+                hosts_by_problem.entry(problem).or_default().push(self.node_name(*node));
+            }
         }
-        for (problem, nodes) in problems {
-            view.problems.push(format!(
-                "on {}, {problem}",
-                list_names(&nodes.iter().map(String::as_str).collect::<Vec<_>>())
-            ));
+        for (problem, hosts) in hosts_by_problem {
+            view.problems.push(format!("on {}, {problem}", list_of(&hosts)));
         }
-        view.unserved_ports = ports.difference(&served).copied().filter(|_| !proxies.is_empty()).collect();
+
+        // If no proxy has answered, nothing is known about the ports.
+        if !proxies.is_empty() {
+            ports.retain(|port| !proxies.values().any(|proxy| serves(proxy, &view.name, *port)));
+            view.unserved_ports = ports.into_iter().collect();
+        }
     }
 }

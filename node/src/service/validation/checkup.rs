@@ -127,7 +127,7 @@ impl NodeApi {
                 .await;
         let (mut findings, mut unknown) = (self.findings_of(problems), Vec::new());
         findings.extend(self.examine_settings().into_iter().chain(hasty));
-        findings.extend(open.into_iter().map(|(what, remedy)| insecure(warning(SERVICE_OPEN, what, remedy))));
+        findings.extend(open.into_iter().map(|it| insecure(warning(SERVICE_OPEN, it.what, it.remedy))));
         findings.extend(self.rotation_view().silent.first().map(|node| {
             let what = format!("the rotation of keys waits for {node}, and no host can join meanwhile");
             warning(

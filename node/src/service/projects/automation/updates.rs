@@ -12,7 +12,7 @@ use longshore_model::projects::{self as model, *};
 use crate::service::NodeApi;
 use crate::service::projects::images::LOOKUPS_AT_ONCE;
 use crate::service::projects::moved_tags::{WITHOUT_POINT, point_has_failed};
-use crate::service::projects::redeploying::including;
+use crate::service::projects::redeploying::services_for_redeploy;
 use crate::service::projects::{conflict, invalid};
 
 const POINT_POLL: Duration = Duration::from_millis(250);
@@ -98,7 +98,7 @@ impl NodeApi {
             return Ok(());
         }
 
-        let mut services = including(&info, &order.digests.keys().collect());
+        let mut services = services_for_redeploy(&info, &order.digests.keys().collect());
         let mut wants_point = false;
         for service in &mut services {
             let Some(digest) = order.digests.get(&service.name) else { continue };
