@@ -42,6 +42,13 @@ const EXIT_CODES: &str = "\
 
 ";
 
+/// The help of `ps` describes the command outside the folder of a project.
+const PS_IN_A_FOLDER: &str = "\
+In the folder of a compose file, `ps` lists only the containers of that project, unless you add `--all`,
+`--on`, `-q` or `--format json`.
+
+";
+
 fn cell(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|").replace('<', "\\<")
 }
@@ -109,6 +116,25 @@ fn is_setting(arg: &Arg) -> bool {
     shared.any(|key| arg.get_id() == key.name && help.contains(&key.env))
 }
 
+/// Whether a subcommand has this option only because clap has copied it from `parent`.
+fn is_inherited(arg: &Arg, parent: &Command) -> bool {
+    let is_same_global = |other: &Arg| other.is_global_set() && other.get_id() == arg.get_id();
+    arg.is_global_set() && parent.get_arguments().any(is_same_global)
+}
+
+/// The options of one command. Those that its subcommands inherit are listed only here.
+fn own_options(text: &mut String, command: &Command, parent: &Command) {
+    let own = || command.get_arguments().filter(|arg| !is_inherited(arg, parent) && !is_setting(arg));
+    options(text, own());
+
+    let passed_on = own().filter(|arg| arg.is_global_set() && !arg.is_hide_set());
+    let flags: Vec<String> = passed_on.filter_map(Arg::get_long).map(|long| format!("`--{long}`")).collect();
+    if !flags.is_empty() {
+        let name = command.get_name();
+        writeln!(text, "The subcommands of `{name}` also take {}.\n", flags.join(", ")).unwrap();
+    }
+}
+
 fn commands(text: &mut String, command: &Command, path: &str) {
     for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
         let path = format!("{path} {}", inner.get_name());
@@ -118,7 +144,10 @@ fn commands(text: &mut String, command: &Command, path: &str) {
         } else {
             let about = inner.get_about().map(ToString::to_string).unwrap_or_default();
             writeln!(text, "### `{path}`\n\n{}.\n", cell(&about)).unwrap();
-            options(text, inner.get_arguments().filter(|arg| !arg.is_global_set() && !is_setting(arg)));
+            if path == "longshore ps" {
+                text.push_str(PS_IN_A_FOLDER);
+            }
+            own_options(text, inner, command);
             if inner.get_arguments().any(is_setting) {
                 text.push_str("It takes the flags of the [settings](#settings).\n\n");
             }
