@@ -1,7 +1,7 @@
 """Runs the part of redis-py's own test suite that fits: tests of test_commands.py that use only commands of the cache.
 
 Arguments: the folder with the suite's `tests`, and the address of the cache. A test does not fit if it gets "unknown command" or
-"unknown subcommand", or needs a whole namespace. Any other failure must be in DIFFERS, which docs/guides/redis.md explains."""
+"unknown subcommand", or needs a whole namespace. Any other failure must be in DIFFERS, which docs/reference/redis.md explains."""
 
 import os
 import socket

@@ -17,7 +17,7 @@ from engine import Facts, Json
 from tools import Compose, Host, Longshore, Tool, import_busybox, running_hosts
 
 HERE = Path(__file__).resolve().parent
-DOCS = HERE.parents[1] / "docs/guides/deploy.md"
+DOCS = HERE.parents[1] / "docs/reference/compose-file.md"
 TABLE = "Differences from Compose"
 # The value of a fact that only the other tool has.
 ABSENT = "(absent)"

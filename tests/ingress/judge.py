@@ -17,7 +17,7 @@ from scripted import CLIENTS, LIMIT_S, NAME, Way
 
 from checks import eventually, same
 
-# Each has a row in docs/guides/https.md. The case must differ in a fact that begins so, and in no other.
+# Each has a row in docs/reference/https.md. The case must differ in a fact that begins so, and in no other.
 CASES_ON_PURPOSE = {
     '`"` in a query': "status",
     "`<` and `>` in a query": "status",

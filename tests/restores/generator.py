@@ -116,7 +116,7 @@ def random_service(chance, name):
     return chance.choice([unchecked, unchecked, rarely_checked, rarely_checked, slow])
 
 
-# The limits are those of docs/guides/deploy.md and docs/guides/backups.md.
+# The limits are those of docs/reference/compose-file.md and docs/guides/backups.md.
 
 
 def most_services(blueprint):

@@ -188,7 +188,8 @@ fn restore_happens_once_and_only_the_next_switch_undoes_it() {
 #[test]
 fn manual_names_every_command() {
     let manual = Vec::from_iter(
-        include_str!("../../../docs/guides/redis.md").split(|it: char| !it.is_ascii_uppercase() && it != '_'),
+        include_str!("../../../docs/reference/redis.md")
+            .split(|it: char| !it.is_ascii_uppercase() && it != '_'),
     );
     for name in COMMANDS.iter().map(|it| it.name).filter(|it| !it.ends_with("subscribe")) {
         assert!(manual.contains(&&*name.to_uppercase()) && missing(name.as_bytes()).is_none(), "{name}");
