@@ -24,6 +24,12 @@ def until_idle(reader):
     eventually(lambda: not any(job["running"] for job in reader.view("project inspect shop")["jobs"]))
 
 
+def until_backed_up(reader):
+    """Waits for the first backup, which the fleet takes by itself."""
+    reader.until("longshore point ls shop", "birch")
+    until_idle(reader)
+
+
 def until_lost(reader, host):
     reader.machines.power_off(host)
     reader.until("longshore status", f"{host} does not respond, and 1 project is down")

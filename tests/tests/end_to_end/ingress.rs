@@ -21,5 +21,7 @@ fn fleet_gets_certificates_from_pebble_and_moves_its_address() {
 
 #[test]
 fn five_commands_of_the_manual_lead_from_a_domain_to_https() {
-    run("manual", "1");
+    if [Tool::Docker, Tool::AppImages, Tool::Web].into_iter().all(have) {
+        run_suite("manual", &["domains"]);
+    }
 }
