@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use longshore_core::backoff::next_pause;
 use longshore_core::{Instant, Runtime};
 
 use super::args::Format;
@@ -33,7 +34,7 @@ pub(super) const PAUSES: Pauses =
 impl Pauses {
     pub(super) async fn pause(&mut self) {
         Runtime::sleep(self.next).await;
-        self.next = (self.next * 2).min(self.longest);
+        self.next = next_pause(self.next, self.longest);
     }
 }
 
