@@ -41,9 +41,10 @@ if has_linter actionlint; then actionlint; else lacks actionlint "the workflows"
 
 if install_missing python3=python3; then
     PYTHONPATH=tests/soak python3 -B -m unittest discover --buffer --start-directory tests/harness --pattern '*_test.py'
+    python3 -B -m unittest discover --buffer --start-directory tests/manual --pattern '*_test.py'
     python3 -B tests/packaging/package_test.py
 else
-    lacks python3 "the harness, its tables and scripts/package"
+    lacks python3 "the harness, its tables, the manual and scripts/package"
 fi
 
 if ! install_linters; then

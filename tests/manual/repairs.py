@@ -62,6 +62,7 @@ def check_failover_by_hand(reader):
 
 
 def check_drain(reader):
+    reader.follow("docs/reference/hosts.md#join")
     reader.follow(f"{HOSTS_PAGE}#drain-a-host", before={"undrain": lambda: shop.serves(reader, "hello")})
 
 

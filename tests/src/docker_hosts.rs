@@ -235,44 +235,6 @@ impl DockerHosts {
         run(self.docker(engine).args(["network", "create", name])).map(drop)
     }
 
-    /// Creates an image that runs `script` in a shell, and lets all engines find it under its name
-    /// on Docker Hub, such as `library/nginx:1.27` for `nginx:1.27`: the registry becomes their
-    /// mirror.
-    pub fn publish_as_docker_hub(&self, name: &str, script: &str) -> Result<()> {
-        let (base, container) = (self.small_image().to_string(), "made");
-        let pushed = format!("{}/{name}", self.registry());
-        let command = format!("CMD {}", serde_json::json!(["sh", "-c", script]));
-        for args in [
-            &["pull", "-q", &base][..],
-            &["create", "--name", container, &base],
-            &["commit", "--change", &command, container, &pushed],
-            &["push", "-q", &pushed],
-            &["rm", container],
-            &["rmi", &pushed, &base],
-        ] {
-            run(self.docker(0).args(args))?;
-        }
-        let configuration = serde_json::json!({"registry-mirrors": [format!("http://{}", self.registry())]});
-        for engine in 0..self.count() {
-            std::fs::write(self.engine_dir(engine).join("daemon.json"), configuration.to_string())?;
-            // dockerd reads its mirrors again.
-            self.signal(engine, Signal::HUP)?;
-            eventually("the engine to use the mirror", Duration::from_secs(10), || {
-                let format = "{{.RegistryConfig.Mirrors}}";
-                run(self.docker(engine).args(["info", "--format", format]))
-                    .is_ok_and(|mirrors| mirrors.contains(self.registry()))
-            });
-        }
-        Ok(())
-    }
-
-    /// Pushes images of real applications to the registry; `scripts/app-images --help` lists the
-    /// names. Returns their prefix, which the files in `docs/examples` take as `REGISTRY`.
-    pub fn push_app_images(&self, names: &[&str]) -> Result<String> {
-        run(script_named("app-images").args(["push", self.registry()]).args(names))?;
-        Ok(format!("{}/library", self.registry()))
-    }
-
     /// The command `docker` for an engine.
     pub fn docker(&self, engine: usize) -> Command {
         let mut docker = Command::new("docker");

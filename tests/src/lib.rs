@@ -29,7 +29,6 @@ pub mod hosts;
 pub mod http;
 pub mod keys;
 pub mod machine;
-pub mod manual;
 pub mod measuring;
 pub mod modules;
 pub mod peer;

@@ -15,7 +15,7 @@ const IMAGES: &str = "LONGSHORE_TEST_IMAGES";
 pub fn run_suite(folder: &str, arguments: &[&str]) {
     let (_machine, mut python) = (machine::lock_shared(), Command::new("/usr/bin/python3"));
     clean_environment(&mut python);
-    for name in [tools::WEED, tools::VALKEY, tools::FRAMEWORKS, IMAGES] {
+    for name in [tools::COMPOSE, tools::WEED, tools::VALKEY, tools::FRAMEWORKS, IMAGES] {
         python.envs(std::env::var_os(name).map(|path| (name, path)));
     }
     python.arg("-B").arg(binary::workspace().join("tests").join(folder).join("main.py"));

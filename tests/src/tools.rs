@@ -159,7 +159,7 @@ pub fn redis_clients() -> Option<PathBuf> {
 }
 
 /// `scripts/test all` sets this variable, too.
-const COMPOSE: &str = "LONGSHORE_TEST_COMPOSE";
+pub(crate) const COMPOSE: &str = "LONGSHORE_TEST_COMPOSE";
 
 /// The program `docker-compose`. `None`: the test is skipped, as by [`have`].
 #[track_caller]
