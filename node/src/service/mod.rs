@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use longshore_api::types::*;
 use longshore_core::machine::GroupError;
-use longshore_core::{GroupId, Instant, Runtime};
+use longshore_core::{FormatLevel, GroupId, Instant, Runtime};
 use longshore_model::audit::{AccessEdit, EventDetails, EventKind, Subject};
 use longshore_model::control::{Command, NotifyCommand, Refusal, RefusalKind, Reply};
 use longshore_model::offsite::TargetCommand;
@@ -50,6 +50,7 @@ use crate::containers::operations::{Offers, RecentPlacements};
 use crate::core::Core;
 use crate::fleet::audit::{AuditClient, AuditReporter, Saver};
 use crate::fleet::history::HistoryClient;
+use crate::fleet::membership::formats::until_agreed;
 use crate::fleet::recovery::Surveyor;
 use crate::fleet::ring::{PartitionRouter, Replicas};
 use crate::metrics::MetricsClient;
@@ -235,6 +236,12 @@ impl NodeApi {
             _ => return None,
         };
         Some(self.event(kind).about(subject))
+    }
+
+    /// Fails unless every node of the fleet knows the formats of `level`. Right after an upgrade, it
+    /// waits a moment for the fleet to agree on that.
+    async fn require_format(&self, level: FormatLevel) -> Result<(), ApiError> {
+        until_agreed(&self.core, level).await.map_err(group_error)
     }
 
     /// Waits until the local state has everything that was committed before this call.

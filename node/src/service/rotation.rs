@@ -9,9 +9,8 @@ use longshore_macros::service;
 use longshore_model::control::{Command, ControlState, RotationCommand, RotationStep, SealedItem};
 
 use super::views::name_of;
-use super::{LISTING_TIMEOUT, NodeApi, group_error};
+use super::{LISTING_TIMEOUT, NodeApi};
 use crate::core::credentials::has_old_key;
-use crate::fleet::membership::formats::until_agreed;
 
 const FOLLOW: &str = "`longshore rotate --status` shows it";
 
@@ -40,7 +39,7 @@ impl RotationService for NodeApi {
             return Err(conflict(message, "run `sudo longshore rotate` on a host of the fleet"));
         }
         self.linearize().await?;
-        until_agreed(&self.core, FormatLevel::V0_17).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_17).await?;
         let command = self.core.group.with_state(|state| self.command_for(state, request))?;
         let proposed = self.propose(Command::Rotation(Box::new(command))).await;
         proposed

@@ -15,9 +15,8 @@ use longshore_model::operations::{Client, PolicyResult, Requester, SessionId, Tr
 
 use super::passes::{Pass, ended};
 use super::proof::{Proof, credential_error};
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::policy::checks::shown_session;
-use crate::service::{NodeApi, group_error};
 
 /// How often a stream checks that its client may still read it.
 const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -94,7 +93,7 @@ impl NodeApi {
     pub(in crate::service) async fn confirmed(&self) -> Result<Option<Self>, ApiError> {
         let Some(proof) = &self.caller.proof else { return Ok(None) };
         // Older nodes would not record who it was.
-        until_agreed(&self.core, FormatLevel::V0_5).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_5).await?;
         if self.caller.is_confirmed {
             return Ok(None);
         }

@@ -33,8 +33,7 @@ use longshore_raft::transport::user_pki::USER_VALIDITY;
 use zeroize::Zeroizing;
 
 use self::views::{caller_view, grant_views, role_view, token_view, user_view};
-use super::{NodeApi, group_error};
-use crate::fleet::membership::formats::until_agreed;
+use super::NodeApi;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 /// Lifetime of an access token if the request has none.
@@ -227,7 +226,7 @@ impl NodeApi {
 
     /// Proposes a change, and returns the time in its record.
     async fn change_access(&self, change: AccessChange) -> Result<u64, ApiError> {
-        until_agreed(&self.core, change.level()).await.map_err(group_error)?;
+        self.require_format(change.level()).await?;
         let unix_ms = Runtime::unix_time_ms();
         let command = AccessCommand { by: self.caller.actor.clone(), unix_ms, change };
         self.propose(Command::Access(Box::new(command))).await?;

@@ -19,10 +19,9 @@ use crate::containers::engines::{
 };
 use crate::containers::projects::{PROJECT_LABEL, SERVICE_LABEL};
 use crate::docker::{Container, ContainerState, ListedImage};
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::nodes::no_such_node;
 use crate::service::views::name_of;
-use crate::service::{NodeApi, group_error};
 
 /// Number of engines that are asked at the same time.
 const NODES_AT_ONCE: usize = 16;
@@ -117,7 +116,7 @@ impl EngineService for NodeApi {
     }
 
     async fn list_usage(&self, query: EngineQuery) -> Result<UsageList, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_3).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_3).await?;
         let unpack = |reply| match reply {
             EngineReply::Usage(list) => Some(list),
             _ => None,

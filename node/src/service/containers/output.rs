@@ -14,9 +14,8 @@ use super::engines::{call_error, container_view};
 use super::entering::entry_of;
 use crate::containers::engines::{EngineCall, EngineStream, OutputPiece, StreamEnd, StreamInput};
 use crate::docker::{Container, ExecSpec, Input, LogQuery, Process, Stream, Talk, TerminalSize};
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::views::name_of;
-use crate::service::{NodeApi, group_error};
 
 /// Most containers whose output one request can read.
 const CONTAINERS_MAX: usize = 256;
@@ -100,7 +99,7 @@ impl OutputService for NodeApi {
         }
         let SignalRequest { signal, on, .. } = request;
         check_signal(&signal)?;
-        until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_29).await?;
         let (node, container) = self.one_container(name, on, Permission::Stop).await?;
         check_running(&container)?;
 
@@ -122,7 +121,7 @@ impl OutputService for NodeApi {
             return confirmed.attach(name, request, input).await;
         }
         let AttachRequest { exec, terminal, files } = request;
-        until_agreed(&self.core, FormatLevel::V0_3).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_3).await?;
         let (node, container) = self.one_container(name, exec.on.clone(), Permission::Exec).await?;
         let process = match files {
             Some(FilesView::Read { path }) => Process::Read { path },
@@ -156,7 +155,7 @@ impl OutputService for NodeApi {
         if port == 0 {
             return Err(ApiError::new(ErrorCode::Invalid, "a port is a number from 1 to 65535"));
         }
-        until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_29).await?;
         let (node, container) = self.one_container(name, request.on, Permission::Exec).await?;
         check_running(&container)?;
         if request.dry_run {

@@ -11,9 +11,8 @@ use longshore_model::access::Permission;
 use longshore_model::control::{Command, Mute, MuteCommand, Muted};
 
 use super::problems::{Code, Problem};
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::views::name_of;
-use crate::service::{NodeApi, group_error};
 
 #[service]
 impl MuteService for NodeApi {
@@ -67,7 +66,7 @@ impl NodeApi {
     }
 
     async fn change_mutes(&self, command: MuteCommand) -> Result<FleetHealth, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_6).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_6).await?;
         self.propose(Command::Mute(Box::new(command))).await?;
         self.until_shown().await?;
         self.fleet_health().await

@@ -24,11 +24,10 @@ use longshore_model::layers::{ImageKey, ImageNeed, NeedReason, Sha256};
 use longshore_model::operations::{IMAGES_MAX, SessionId};
 
 use self::catalog::Entry;
+use super::NodeApi;
 use super::policy::checks::shown_session;
 use super::views::list_names;
-use super::{NodeApi, group_error};
 use crate::containers::images::LayersError;
-use crate::fleet::membership::formats::until_agreed;
 
 /// Images whose transfers a listing asks for at a time.
 const LOOKUPS_AT_ONCE: usize = 32;
@@ -98,7 +97,7 @@ impl StoredImageService for NodeApi {
         pieces: ApiStream<bytes::Bytes>,
     ) -> Result<LayerView, ApiError> {
         let digest = diff_id.parse::<Sha256>().map_err(|why| invalid(format!("layer {diff_id:?}: {why}")))?;
-        until_agreed(&self.core, FormatLevel::V0_20).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_20).await?;
         let body = Box::pin(pieces.map_err(std::io::Error::other));
         let layer = self.work.projects.layers().receive_layer(digest, body).await.map_err(layers_error)?;
         Ok(LayerView { diff_id, bytes: layer.blob.bytes })
@@ -169,7 +168,7 @@ impl StoredImageService for NodeApi {
 impl NodeApi {
     /// Afterwards this node's records are at least as new as the needs.
     async fn current_image_needs(&self) -> Result<Vec<ImageNeed>, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_20).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_20).await?;
         let needs = self.work.projects.layers().needs().await;
         let needs = needs.map_err(|error| ApiError::new(ErrorCode::NoQuorum, error.to_string()))?;
         self.linearize().await.map(|()| needs)

@@ -11,10 +11,9 @@ use longshore_model::operations::{OperationKind, SessionId};
 use longshore_model::policy::{CompiledPolicy, ImageAction, decide};
 
 use super::invalid;
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::policy::checks::{shown_session, unusable_policy};
-use crate::service::{NodeApi, group_error};
 
 /// The session of root's requests that name none.
 const ROOT_SESSION: &str = "images";
@@ -72,7 +71,7 @@ impl NodeApi {
         push: &ImagePush,
     ) -> Result<(ImageReference, SessionId), ApiError> {
         let tag = pushable(&push.name)?;
-        until_agreed(&self.core, FormatLevel::V0_20).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_20).await?;
         self.linearize().await?;
         let session = self.image_session(push.session.as_deref()).await?;
         self.authorize(&OperationKind::Tag { source: tag.clone(), targets: vec![tag.clone()] }, &session)

@@ -1,7 +1,7 @@
 //! Gathers the access logs of all hosts.
 
 use longshore_api::types::*;
-use longshore_core::NodeId;
+use longshore_core::{FormatLevel, NodeId};
 
 use super::invalid;
 use crate::containers::projects::{LoggedRequest, RequestFilter};
@@ -37,7 +37,7 @@ impl NodeApi {
                 "--tail takes 1,000 at most; each host has more in proxy/access.log of its data folder",
             ));
         }
-        self.until_ingress_is_known().await?;
+        self.require_format(FormatLevel::V0_19).await?;
 
         let filter = RequestFilter { project, owner, count };
         let mut requests = Vec::new();

@@ -20,16 +20,15 @@ mod views;
 
 use futures_util::{StreamExt, stream};
 use longshore_api::types::{ApiError, ErrorCode};
-use longshore_core::{FormatLevel, NodeId};
+use longshore_core::NodeId;
 use longshore_model::control::Command;
 use longshore_model::ingress::{Ingress, IngressCommand};
 
 pub(super) use self::delegation::mark_borrowed;
 pub(super) use self::probes::{FAR_TIMEOUT, IngressProbes};
 pub(super) use self::problems::{Duty, FailingDuties};
-use super::{NodeApi, group_error};
+use super::NodeApi;
 use crate::core::Core;
-use crate::fleet::membership::formats::until_agreed;
 
 /// Most nodes that are asked at a time.
 pub(super) const NODES_AT_ONCE: usize = 32;
@@ -86,17 +85,13 @@ impl NodeApi {
         }
     }
 
-    pub(super) async fn until_ingress_is_known(&self) -> Result<(), ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_19).await.map_err(group_error)
-    }
-
     pub(super) fn ingress<T>(&self, read: impl FnOnce(&Ingress) -> T) -> T {
         self.core.group.with_state(|state| read(&state.ingress))
     }
 
     /// Returns when this node's state has the change.
     pub(super) async fn change_ingress(&self, command: IngressCommand) -> Result<(), ApiError> {
-        until_agreed(&self.core, command.level()).await.map_err(group_error)?;
+        self.require_format(command.level()).await?;
         Box::pin(self.propose(Command::Ingress(Box::new(command)))).await?;
         self.until_shown().await
     }

@@ -11,8 +11,8 @@ use longshore_model::control::{
 };
 
 use crate::cache::{ACTIVITY_WINDOW, NamespaceActivity};
-use crate::fleet::membership::formats::{known_by_all, until_agreed};
-use crate::service::{LISTING_TIMEOUT, NodeApi, group_error, name_of};
+use crate::fleet::membership::formats::known_by_all;
+use crate::service::{LISTING_TIMEOUT, NodeApi, name_of};
 
 /// Memory of a namespace without a limit of its own.
 const BYTES_DEFAULT: u64 = 1 << 30;
@@ -135,7 +135,7 @@ impl NamespaceService for NodeApi {
 impl NodeApi {
     async fn change_namespace(&self, command: Command) -> Result<(), ApiError> {
         if matches!(command, Command::Cache(_)) {
-            until_agreed(&self.core, FormatLevel::V0_9).await.map_err(group_error)?;
+            self.require_format(FormatLevel::V0_9).await?;
         }
         self.propose(command).await?;
         self.until_shown().await

@@ -13,8 +13,7 @@ use longshore_redis::{KeyAnswer, KeyWork, Sizes, Work};
 use super::namespaces::stored_eviction;
 use super::{key_error, router_error};
 use crate::cache::WholeError;
-use crate::fleet::membership::formats::until_agreed;
-use crate::service::{NodeApi, group_error};
+use crate::service::NodeApi;
 
 fn conflict(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::Conflict, message)
@@ -98,7 +97,7 @@ impl NodeApi {
     pub(in crate::service) async fn check_reservations(&self, all: Vec<Reservation>) -> Result<(), ApiError> {
         let mut records = self.core.group.with_state(|state| state.wholes.clone());
         for reservation in all {
-            until_agreed(&self.core, FormatLevel::V0_22).await.map_err(group_error)?;
+            self.require_format(FormatLevel::V0_22).await?;
             let (name, groups) = (reservation.name.clone(), self.router.groups().map_err(router_error)?);
             let option =
                 if reservation.project.is_some() { "`command: --maxmemory 32mb`" } else { "--max-bytes" };

@@ -20,10 +20,9 @@ use longshore_model::control::{Command, Notifications, NotifyCommand, Receiver, 
 
 pub(super) use self::refusals::Undelivered;
 pub(super) use self::sending::call_receiver;
+use super::NodeApi;
 use super::health::problems::{Code, Problem};
-use super::{NodeApi, group_error};
 use crate::core::credentials::{RECEIVER_URL, seal_project_secret};
-use crate::fleet::membership::formats::until_agreed;
 
 const SERVICES: [(ReceiverService, ReceiverKind); 8] = [
     (ReceiverService::Json, ReceiverKind::Json),
@@ -81,7 +80,7 @@ impl NotificationService for NodeApi {
         let kind = kind.map_or(ReceiverKind::Json, |(_, kind)| *kind);
         let host =
             formats::check_url(kind, &new.url).map_err(|why| ApiError::new(ErrorCode::Invalid, why))?;
-        until_agreed(&self.core, kind.level()).await.map_err(group_error)?;
+        self.require_format(kind.level()).await?;
         self.linearize().await?;
 
         let sealed = self.core.group.with_state(|state| {

@@ -19,12 +19,11 @@ use longshore_model::operations::SessionId;
 use longshore_model::sessions::*;
 use longshore_offsite::{Credentials, ErrorKind, Target, TargetError, WriterId};
 
+use super::NodeApi;
 use super::keys::router_error;
 use super::points::jobs::failed;
 use super::points::sessions::parse_session;
 use super::views::list_names;
-use super::{NodeApi, group_error};
-use crate::fleet::membership::formats::until_agreed;
 use crate::offsite::{
     History, OpenTarget, RecoveryKey, TargetSecrets, as_arguments, is_rehearsal, location, point_keys,
     point_view, read_request,
@@ -116,7 +115,8 @@ impl TargetService for NodeApi {
         {
             return Err(invalid("a lock lasts from 1 day to 10 years, and a limit is at least 64 KiB"));
         }
-        self.until_targets_are_known().await?;
+        self.require_format(FormatLevel::V0_21).await?;
+        self.linearize().await?;
         let known = self.work.points.offsite().open(Some(&name)).ok();
         if let Some(other) = known.as_ref().filter(|it| it.record.place.url != place.url) {
             return Err(ApiError::new(
@@ -259,7 +259,8 @@ impl TargetService for NodeApi {
     async fn hasten_offsite(&self, name: String, chore: OffsiteChore) -> Result<SessionView, ApiError> {
         let session = parse_session(&name)?;
         self.permit_in(Permission::Restore, &session).await?;
-        self.until_targets_are_known().await?;
+        self.require_format(FormatLevel::V0_21).await?;
+        self.linearize().await?;
         self.until_deploy_has_a_point(&session).await?;
         let view = self.inspect_session(name.clone()).await?;
         let info = self.session(&session, false).await?;
@@ -341,11 +342,6 @@ impl NodeApi {
             Runtime::sleep(FIRST_POINT_POLL).await;
         }
         Ok(())
-    }
-
-    pub(super) async fn until_targets_are_known(&self) -> Result<(), ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_21).await.map_err(group_error)?;
-        self.linearize().await
     }
 
     pub(super) async fn open_target(&self, name: &str) -> Result<OpenTarget, ApiError> {

@@ -24,14 +24,14 @@ use longshore_model::operations::{
 use self::placing::{PlacementPlan, PlacementRequest, named};
 use self::requested_work::RequestedWork;
 use self::traces::Submitted;
+use super::NodeApi;
 use super::access::request_rights::{Existing, needed_again, needed_for};
 use super::keys::router_error;
 use super::policy::checks::{POLICY_RETRIES, limit_reached, policy_keeps_changing};
 use super::views::operation_view;
-use super::{NodeApi, group_error};
 use crate::containers::operations::{OFFERED_MAX, Offer, PendingPlacement, Pool};
 use crate::fleet::history::{merged, reaches_beyond};
-use crate::fleet::membership::formats::{until_agreed, until_raised};
+use crate::fleet::membership::formats::until_raised;
 use crate::fleet::ring::PartitionRouterError;
 
 /// Time limit of an operation if the request has none.
@@ -288,7 +288,7 @@ impl NodeApi {
         {
             return Err(error);
         }
-        until_agreed(&self.core, submission.kind.level()).await.map_err(group_error)?;
+        self.require_format(submission.kind.level()).await?;
         let is_probe = submission.kind == OperationKind::Probe;
         if is_probe {
             // Without a client, it has no audit events.

@@ -15,8 +15,7 @@ use longshore_model::sessions::*;
 
 use super::failover::failover_change;
 use super::sessions::{needs_restore, update_of};
-use crate::fleet::membership::formats::until_agreed;
-use crate::service::{NodeApi, group_error};
+use crate::service::NodeApi;
 
 const NO_BACKUP: &str = "backup: false";
 const MAX_LOSS: &str = "failover.max_loss";
@@ -204,7 +203,7 @@ impl NodeApi {
         else {
             return Ok(Declared::default());
         };
-        until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_29).await?;
 
         let declaration = self.declaration_of(file, before).await?;
         let mut notes = notes_on_changes(file, session, &declaration.file_keys);

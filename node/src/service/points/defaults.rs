@@ -5,11 +5,10 @@ use longshore_core::FormatLevel;
 use longshore_model::control::Command;
 use longshore_model::sessions::{DEFAULT_POLICY, SessionInfo};
 
-use crate::fleet::membership::formats::until_agreed;
 use crate::points::OneCopy;
+use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 use crate::service::views::list_names;
-use crate::service::{NodeApi, group_error};
 
 impl NodeApi {
     pub(super) fn present_defaults(&self) -> FleetDefaults {
@@ -20,7 +19,7 @@ impl NodeApi {
 
     pub(super) async fn change_defaults(&self, edit: DefaultsEdit) -> Result<FleetDefaults, ApiError> {
         if let Some(is_on) = edit.backups {
-            until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
+            self.require_format(FormatLevel::V0_29).await?;
             self.propose(Command::SetDefaultBackups(is_on)).await?;
         }
         self.until_shown().await?;

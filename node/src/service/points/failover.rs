@@ -9,7 +9,6 @@ use longshore_model::sessions::{
     DataJob, FailoverChange, Session, SessionChange, SessionInfo, Step, Task, Wait, is_idle_epoch,
 };
 
-use crate::fleet::membership::formats::until_agreed;
 use crate::service::keys::router_error;
 use crate::service::{NodeApi, group_error};
 
@@ -62,7 +61,7 @@ impl NodeApi {
         edit: FailoverEdit,
     ) -> Result<FailoverDetails, ApiError> {
         self.permit_in(Permission::Restore, &name).await?;
-        until_agreed(&self.core, FormatLevel::V0_27).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_27).await?;
         let mut info = self.known_session(&name, false).await?;
         if let Some(wait_ms) = edit.wait_ms {
             if info.session.failover.is_none() {
@@ -101,7 +100,7 @@ impl NodeApi {
 
     /// Asks the session's home, or else a node that could become it.
     pub(super) async fn check_guard(&self, info: Option<&SessionInfo>) -> Result<(), ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_11).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_11).await?;
         let (points, home) = (&self.work.points, info.and_then(|info| info.home().ok().flatten()));
         let any = || points.fleet().iter().find(|host| host.unable.is_none()).map(|host| host.node);
         points.cover_at(home.or_else(any).unwrap_or(self.core.me), None).await.map_err(|failure| {

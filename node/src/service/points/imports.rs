@@ -11,9 +11,8 @@ use longshore_model::control::{Command, SecretCommand};
 use longshore_model::operations::{OperationKind, RunSpec, SessionId};
 use longshore_model::sessions::{JobRequest, Task};
 
-use crate::fleet::membership::formats::until_agreed;
 use crate::points::{Failure, Imported};
-use crate::service::{NodeApi, group_error};
+use crate::service::NodeApi;
 
 fn from_client(pieces: ApiStream<Bytes>) -> BoxStream<'static, Result<Bytes, Failure>> {
     pieces.map_err(|error| Failure { text: error.message, may_pass: false }).boxed()
@@ -26,14 +25,14 @@ fn refused(failure: Failure) -> ApiError {
 
 impl NodeApi {
     pub(super) async fn import_own(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
-        self.until_sessions_are_known().await?;
+        self.require_format(FormatLevel::V0_10).await?;
         let imported = self.work.points.import(from_client(pieces)).await.map_err(refused)?;
         self.permit_in(Permission::Restore, &imported.session).await?;
         self.begin_import(&imported).await
     }
 
     pub(super) async fn import_foreign(&self, pieces: ApiStream<Bytes>) -> Result<JobPlan, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_26).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_26).await?;
         self.linearize().await?;
         let mut adoption = self.work.points.begin_adoption(from_client(pieces)).await.map_err(refused)?;
         let name = adoption.session.clone();

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use longshore_api::service::{ApiStream, PointService};
 use longshore_api::types::*;
+use longshore_core::FormatLevel;
 use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::sessions::*;
@@ -159,7 +160,7 @@ impl NodeApi {
     pub(super) async fn known_point(&self, id: &str) -> Result<(SessionInfo, Point), ApiError> {
         let hint = "`longshore point ls SESSION` lists the points";
         let id: PointId = id.parse().map_err(|why| ApiError::new(ErrorCode::Invalid, why).hint(hint))?;
-        self.until_sessions_are_known().await?;
+        self.require_format(FormatLevel::V0_10).await?;
         let found = self.router.sessions(id.0.partition, SessionRead::OfPoint(id)).await;
         let found = found.map_err(router_error)?.pop().and_then(|info| {
             let point = info.session.point(id)?.clone();

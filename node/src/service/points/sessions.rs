@@ -11,18 +11,17 @@ use longshore_model::sessions::*;
 
 use super::failover::failover_change;
 use super::views::consistency_of;
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::operations::invalid_session;
 use crate::service::operations::placing::PlacementRequest;
 use crate::service::operations::requested_work::RequestedWork;
 use crate::service::policy::checks::shown_session;
-use crate::service::{NodeApi, group_error};
 
 #[service]
 impl SessionService for NodeApi {
     async fn list_sessions(&self) -> Result<Vec<SessionView>, ApiError> {
-        self.until_sessions_are_known().await?;
+        self.require_format(FormatLevel::V0_10).await?;
         let mut all = self.router.all_sessions(None).await.map_err(router_error)?;
         all.sort_by(|a, b| a.session.name.cmp(&b.session.name));
         Ok(all.iter().map(|info| self.session_view(info)).collect())
@@ -234,16 +233,12 @@ pub(in crate::service) fn session_error(name: &SessionId, error: SessionError) -
 }
 
 impl NodeApi {
-    pub(super) async fn until_sessions_are_known(&self) -> Result<(), ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_10).await.map_err(group_error)
-    }
-
     pub(in crate::service) async fn session(
         &self,
         name: &SessionId,
         with_values: bool,
     ) -> Result<Option<SessionInfo>, ApiError> {
-        self.until_sessions_are_known().await?;
+        self.require_format(FormatLevel::V0_10).await?;
         let read = SessionRead::One { name: name.clone(), with_values };
         Ok(self.router.sessions(name.partition(), read).await.map_err(router_error)?.pop())
     }

@@ -1,6 +1,7 @@
 //! Reads the settings of a session's pauses, retention, target, drills and standby.
 
 use longshore_api::types::*;
+use longshore_core::FormatLevel;
 use longshore_model::offsite::Retention;
 use longshore_model::sessions::{BackupSetting, OffsitePolicy, SessionInfo};
 
@@ -36,7 +37,8 @@ impl NodeApi {
     ) -> Result<Vec<BackupSetting>, ApiError> {
         if !edit.backup.is_empty() || edit.points.is_some_and(|it| it.consistency == PointConsistency::Clone)
         {
-            self.until_targets_are_known().await?;
+            self.require_format(FormatLevel::V0_21).await?;
+            self.linearize().await?;
         }
         if edit.keep_schedule && before.is_some_and(|info| info.session.policy.is_some()) {
             return Ok(Vec::new());

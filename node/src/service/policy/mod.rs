@@ -19,9 +19,8 @@ use longshore_model::policy::{
     CompiledPolicy, FORMAT, ImageAction, Policy, PolicyError, decide, suggest, suggest_sessions,
 };
 
-use super::{NodeApi, group_error};
+use super::NodeApi;
 use crate::core::credentials::allowed;
-use crate::fleet::membership::formats::until_agreed;
 
 /// Most operations that a replay checks.
 const REPLAYED_MAX: u32 = 5_000;
@@ -76,7 +75,7 @@ impl PolicyService for NodeApi {
         let PolicyUpdate { document, if_revision, note } = update;
         // An older node could not read it, and would refuse all changes.
         if !self.parse_policy(&document).await?.sessions.0.is_empty() {
-            until_agreed(&self.core, FormatLevel::V0_17).await.map_err(group_error)?;
+            self.require_format(FormatLevel::V0_17).await?;
         }
         let change = PolicyChange::Set { format: FORMAT as u32, toml: document };
         self.change_policy(change, if_revision, note).await
@@ -180,7 +179,7 @@ impl NodeApi {
         if_revision: Option<u64>,
         note: String,
     ) -> Result<PolicyView, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_5).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_5).await?;
         let (by, unix_ms) = (self.caller.actor.clone(), Runtime::unix_time_ms());
         let command = PolicyCommand { by, unix_ms, note, if_revision, change };
         let proposed = self.propose(Command::Policy(Box::new(command))).await;

@@ -14,12 +14,11 @@ use longshore_model::sessions::{Parting, Session, SessionError};
 
 use super::{conflict, policy_for_stopping, project_error};
 use crate::containers::projects::Found;
-use crate::fleet::membership::formats::until_agreed;
 use crate::points::{Deletion, Fate};
 use crate::ports::FolderState;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::points::sessions::session_error;
-use crate::service::{NodeApi, group_error};
 
 /// What users read for a volume that a restore or a move has replaced.
 const REPLACED: &str = "replaced data";
@@ -223,7 +222,7 @@ impl NodeApi {
         needs: &[Permission],
     ) -> Result<DataAccess, ApiError> {
         let (api, info) = self.to_change(name, needs).await?;
-        until_agreed(&api.core, FormatLevel::V0_29).await.map_err(group_error)?;
+        api.require_format(FormatLevel::V0_29).await?;
         let (project, session) = api.records_with_writes(&info.project).await?;
         if session.is_switching() || (session.job.is_some() && project.is_down()) {
             return Err(session_error(&project.name, SessionError::Busy));

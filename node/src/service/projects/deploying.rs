@@ -108,7 +108,7 @@ impl NodeApi {
         deployer: &Deployer,
     ) -> Result<(), ApiError> {
         // A node of an earlier release would delete the anonymous volumes of a replaced container.
-        until_agreed(&self.core, FormatLevel::V0_15).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_15).await?;
 
         // Every deploy isolates its services if it can. Only some must fail if it cannot.
         let isolation_known = until_agreed(&self.core, FormatLevel::V0_17).await;
@@ -117,14 +117,15 @@ impl NodeApi {
         }
 
         if request.services.iter().any(|service| service.routine != ServiceRoutine::default()) {
-            self.until_daily_is_known().await?;
+            self.require_format(FormatLevel::V0_18).await?;
         }
         if request.services.iter().any(|service| service.web != ServiceWeb::default()) {
-            self.until_ingress_is_known().await?;
+            self.require_format(FormatLevel::V0_19).await?;
         }
         let saves_host_path = request.folders.iter().any(is_host_path);
         if saves_host_path || request.services.iter().any(|service| service.point.is_some()) {
-            self.until_targets_are_known().await?;
+            self.require_format(FormatLevel::V0_21).await?;
+            self.linearize().await?;
         }
         Ok(())
     }

@@ -61,11 +61,10 @@ use longshore_model::projects::{
 use longshore_model::sessions::SessionInfo;
 
 pub(super) use self::automation::FollowedCommit;
+use super::NodeApi;
 use super::keys::router_error;
 use super::operations::refused;
 use super::views::list_names;
-use super::{NodeApi, group_error};
-use crate::fleet::membership::formats::until_agreed;
 
 pub(super) fn invalid(error: impl ToString) -> ApiError {
     ApiError::new(ErrorCode::Invalid, error.to_string())
@@ -247,11 +246,6 @@ impl NodeApi {
         })
     }
 
-    /// Waits until all nodes know stops, jobs and the history of projects.
-    async fn until_daily_is_known(&self) -> Result<(), ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_18).await.map_err(group_error)
-    }
-
     /// Checks that the client has these permissions for a project. Returns the API with the
     /// client's current rights, through which the change must go, and the project.
     pub(super) async fn to_change(
@@ -265,7 +259,7 @@ impl NodeApi {
             this.permit_in(*need, &session).await?;
         }
 
-        this.until_daily_is_known().await?;
+        this.require_format(FormatLevel::V0_18).await?;
         let info = this.project_named(name).await?;
         if needs.contains(&Permission::Run) {
             this.linearize().await?;

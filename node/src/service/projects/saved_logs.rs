@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use longshore_api::service::ApiStream;
 use longshore_api::types::*;
 use longshore_core::detector::PeerState;
-use longshore_core::{NodeId, Runtime};
+use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::access::Permission;
 
 use super::{chosen, no_project};
@@ -42,7 +42,7 @@ impl NodeApi {
         query: SavedLogsQuery,
     ) -> Result<ApiStream<OutputView>, ApiError> {
         self.permit_in(Permission::Logs, &project.parse().map_err(|_| no_project(&project))?).await?;
-        self.until_daily_is_known().await?;
+        self.require_format(FormatLevel::V0_18).await?;
 
         let on = query.on.as_deref().map(|node| self.resolve(node)).transpose()?;
         let after_ms = match query.last_s {

@@ -12,9 +12,8 @@ use zeroize::Zeroizing;
 use super::invalid;
 use crate::core::credentials::seal_project_secret;
 use crate::docker::gateway::Refusal;
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
-use crate::service::{NodeApi, group_error};
 
 /// Follows a project's name in `used_by` if the project needs the secret to follow a repository.
 const GIT_USER: &str = "/(git)";
@@ -128,7 +127,7 @@ impl NodeApi {
 
     /// Creates a secret of the fleet, or gives it a new value.
     pub(super) async fn store_secret(&self, name: String, base64: &str) -> Result<SecretView, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_14).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_14).await?;
         self.linearize().await?;
         let sealed = self.core.group.with_state(|state| seal(state, &name, base64))?;
         let all = self.router.projects().await.map_err(router_error)?;
@@ -166,7 +165,7 @@ impl NodeApi {
         projects: Vec<String>,
     ) -> Result<SecretView, ApiError> {
         check_patterns(&projects).map_err(invalid)?;
-        until_agreed(&self.core, FormatLevel::V0_17).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_17).await?;
         let view = self.secret_named(&name).await?;
 
         let mut users = view.used_by.iter().filter_map(|user| user.split('/').next());

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use longshore_api::types::{ApiError, ProjectUsage, UsageSample, UsageSpan};
 use longshore_core::{FormatLevel, NodeId, Runtime};
 
-use crate::fleet::membership::formats::until_agreed;
 use crate::host::usage::{Span, StepMean};
-use crate::service::{NodeApi, group_error};
+use crate::service::NodeApi;
 
 impl NodeApi {
     /// The CPU time, memory and requests of a project, summed over all hosts for each step of time.
     pub(super) async fn gather_usage(&self, name: &str, span: UsageSpan) -> Result<ProjectUsage, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_29).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_29).await?;
         let deploys = self.project_named(name).await?.project.history();
         // Earlier samples are those of a removed project with the same name.
         let created_ms =

@@ -16,9 +16,8 @@ use longshore_model::operations::{Kept, ScaleChange};
 use longshore_model::scaling::{Goal, LOAD_MAX, ScaleError, ScalePolicy};
 use parking_lot::Mutex;
 
+use super::NodeApi;
 use super::operations::operation_error;
-use super::{NodeApi, group_error};
-use crate::fleet::membership::formats::until_agreed;
 
 /// How long a name stands for the same run in reports, and how many names are remembered.
 const NAME_AGE_MAX: Duration = Duration::from_mins(10);
@@ -136,7 +135,7 @@ impl ScaleService for NodeApi {
         {
             return Ok(());
         }
-        until_agreed(&self.core, FormatLevel::V0_12).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_12).await?;
         let kept = self.scalable_named(&run).await?;
         if !self.give_load(&kept, load).await? {
             let message = format!("{run} has no policy that follows a reported load");

@@ -8,9 +8,8 @@ use longshore_model::operations::{Kept, ScaleChange};
 use longshore_model::projects::ProjectInfo;
 use longshore_model::scaling::Goal;
 
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
-use crate::service::{NodeApi, group_error};
 
 /// How long a reply waits for the plan to follow a new number of replicas.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,9 +88,7 @@ impl NodeApi {
                 ApiError::new(ErrorCode::Conflict, format!("cannot scale {}: {why}", kept.name())).hint(hint)
             );
         }
-        until_agreed(&self.core, if kept.service().is_some() { FormatLevel::V0_19 } else { change.level() })
-            .await
-            .map_err(group_error)
+        self.require_format(if kept.service().is_some() { FormatLevel::V0_19 } else { change.level() }).await
     }
 
     pub(super) async fn resized_service(&self, kept: &Kept, to: u16) -> Result<RunView, ApiError> {

@@ -13,9 +13,8 @@ use longshore_core::{FormatLevel, Instant, Runtime};
 
 use super::CALL_TIMEOUT;
 use super::calls::{Share, ShareWork};
-use crate::fleet::membership::formats::until_agreed;
+use crate::service::NodeApi;
 use crate::service::operations::watch;
-use crate::service::{NodeApi, group_error};
 
 /// Loads that one node sends at once.
 pub(in crate::service) const LOADS_MAX: usize = 4;
@@ -68,7 +67,7 @@ impl NodeApi {
             );
             return Err(ApiError::new(ErrorCode::Invalid, message));
         }
-        until_agreed(&self.core, FormatLevel::V0_13).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_13).await?;
         let shares = nodes.into_iter().zip(0..).map(|(node, place)| (node, share_of(&request, place)));
         let asked = shares.map(|(node, share)| async move {
             let sending = Duration::from_millis(share.over_ms.into());

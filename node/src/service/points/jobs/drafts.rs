@@ -12,13 +12,12 @@ use longshore_model::projects::{Phase, ProjectInfo, SavedProject};
 use longshore_model::sessions::*;
 
 use super::{Draft, conflict, failed};
-use crate::fleet::membership::formats::until_agreed;
 use crate::points::WayBack;
 use crate::points::{Points, Preview, test_session};
+use crate::service::NodeApi;
 use crate::service::keys::router_error;
 use crate::service::points::sessions::session_error;
 use crate::service::points::views::consistency_of;
-use crate::service::{NodeApi, group_error};
 
 fn without_record(name: SessionId, now: LogTime) -> SessionInfo {
     SessionInfo { session: Session::named(name), runs: Vec::new(), values: Values::new(), now }
@@ -170,7 +169,7 @@ impl NodeApi {
     }
 
     pub(super) async fn draft_save(&self, info: SessionInfo, number: u32) -> Result<Draft, ApiError> {
-        until_agreed(&self.core, FormatLevel::V0_26).await.map_err(group_error)?;
+        self.require_format(FormatLevel::V0_26).await?;
         let draft = Draft::new(info, Task::Save);
         let home = self.reachable_generation(&draft.info, Some(number))?.home;
         let has_caches = !self.work.points.kept_caches(draft.name()).is_empty();

@@ -6,7 +6,7 @@ mod drafts;
 use std::collections::BTreeMap;
 
 use longshore_api::types::*;
-use longshore_core::NodeId;
+use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::{Permission, Target};
 use longshore_model::container::ContainerSpec;
 use longshore_model::operations::{OperationKind, RunPlan, RunSpec, SessionId, Upkeep};
@@ -101,7 +101,8 @@ impl NodeApi {
         let need = if is_harmless { Permission::Run } else { Permission::Restore };
         self.permit_in(need, &name).await?;
         if asked.consistency == Some(PointConsistency::Clone) {
-            self.until_targets_are_known().await?;
+            self.require_format(FormatLevel::V0_21).await?;
+            self.linearize().await?;
         }
         self.linearize().await?;
         if matches!(asked.kind, JobKind::Point | JobKind::Move | JobKind::Restore) {

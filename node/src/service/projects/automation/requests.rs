@@ -2,6 +2,7 @@
 
 use longshore_api::service::{AutomationService, DailyService};
 use longshore_api::types::*;
+use longshore_core::FormatLevel;
 use longshore_macros::service;
 use longshore_model::access::Permission;
 use longshore_model::operations::SessionId;
@@ -107,7 +108,7 @@ impl AutomationService for NodeApi {
             (self.confirmed().await?.unwrap_or_else(|| self.clone()), name.parse().map_err(invalid)?);
         this.permit_following(&name).await?;
         let (takes_over, repository) = (request.take_over, repository(request)?);
-        this.until_daily_is_known().await?;
+        this.require_format(FormatLevel::V0_18).await?;
         this.linearize().await?;
         [&repository.key_secret, &repository.env_secret]
             .into_iter()
