@@ -132,7 +132,7 @@ impl NodeApi {
         let sealed = self.core.group.with_state(|state| seal(state, &name, base64))?;
         let all = self.router.projects().await.map_err(router_error)?;
         if is_used_for_logins(&name, &all) {
-            // Routes get the new value without a deploy, so no other check would see it.
+            // The leader deploys a new value by itself, without the checks of a client's deploy.
             self.core
                 .group
                 .with_state(|state| super::web::check_logins(state, &name, &sealed))
