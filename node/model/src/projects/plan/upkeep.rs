@@ -7,7 +7,6 @@ use longshore_core::NodeId;
 use super::{HostState, Lineup, Placed, Planner};
 use crate::messages::host_wait;
 use crate::operations::CopyState;
-use crate::projects::command::Step;
 use crate::projects::service::{Copies, Pin, Service};
 
 impl<'a> Planner<'a> {
@@ -16,6 +15,7 @@ impl<'a> Planner<'a> {
         let service = lineup.service;
         let copies = Vec::from_iter(lineup.all().copied());
         longshore_core::mutant!("replace-completed-jobs" => {
+            use crate::projects::command::Step;
             for placed in copies.iter().filter(|placed| placed.copy.state == CopyState::Completed) {
                 let (service, node) = (service.name.clone(), placed.copy.node);
                 let add = Step::Add { service, node, trial: None, why: String::new() };
