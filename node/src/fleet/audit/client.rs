@@ -3,12 +3,16 @@
 //! Reads come from any replica, without a quorum. Must never: return a segment whose digest is
 //! wrong.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_core::{Blob, GroupId, NodeId};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use longshore_core::{Blob, GroupId, NodeId, Runtime};
 use longshore_model::audit::{ChainPart, SegmentId};
 use longshore_raft::transport::{Lane, TransportRef};
+use parking_lot::Mutex;
 
 use super::calls::{AuditCall, AuditCallReply, Position};
 use super::groups::AuditGroups;
@@ -19,12 +23,17 @@ use crate::wire;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the verification of a part of a log. The replica may have to catch up first.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
+/// If a replica has not told its position after this long, the next one is asked too. A replica
+/// that cannot catch up answers only after `CATCH_UP_TIMEOUT`, so two others can overtake it.
+const ASK_NEXT_AFTER: Duration = Duration::from_millis(500);
 
 /// Reads the audit logs of all groups, from whichever node has them. One per node.
 pub(crate) struct AuditClient {
     pub(super) groups: Arc<dyn AuditGroups>,
     pub(super) server: Arc<AuditServer>,
     transport: TransportRef,
+    /// For each group, the node that told the last position, and so has all events up to it.
+    position_sources: Mutex<BTreeMap<GroupId, NodeId>>,
 }
 
 /// The result of a search for a segment.
@@ -54,7 +63,7 @@ impl AuditClient {
         server: Arc<AuditServer>,
         transport: TransportRef,
     ) -> Arc<Self> {
-        Arc::new(Self { groups, server, transport })
+        Arc::new(Self { groups, server, transport, position_sources: Mutex::default() })
     }
 
     /// Asks a node, which may be this one. The error says why there is no answer.
@@ -110,25 +119,56 @@ impl AuditClient {
         Ok((start, next))
     }
 
-    /// Where a group's log stands, according to one of its replicas.
+    /// Where a group's log stands, according to the replica that answers first.
+    ///
+    /// A replica can be stuck although its node is alive, such as on a full disk. Its answer would
+    /// hide all later events.
     pub(super) async fn position(&self, group: GroupId) -> Result<Position, String> {
-        match self.ask_holders(group, AuditCall::Position(group)).await? {
-            AuditCallReply::Position(position) => Ok(position),
-            _ => Err(unexpected(group)),
+        let ask = async |node| (node, self.ask(node, AuditCall::Position(group)).await);
+        let mut unasked = self.groups.holders(group).into_iter();
+        let mut pending = FuturesUnordered::new();
+        let mut why = NO_REPLICA.to_owned();
+
+        loop {
+            pending.extend(unasked.next().map(&ask));
+            let Ok(answered) = Runtime::timeout(ASK_NEXT_AFTER, pending.next()).await else { continue };
+            let Some((node, reply)) = answered else { return Err(why) };
+            match usable(node, reply) {
+                Ok(AuditCallReply::Position(position)) => {
+                    self.position_sources.lock().insert(group, node);
+                    return Ok(position);
+                }
+                Ok(_) => return Err(unexpected(group)),
+                Err(error) => why = error,
+            }
         }
     }
 
     /// The answer of the first node with a replica that has one.
     async fn ask_holders(&self, group: GroupId, call: AuditCall) -> Result<AuditCallReply, String> {
-        let mut why = "no node has a replica of it".to_owned();
-        for node in self.groups.holders(group) {
-            match self.ask(node, call).await {
-                Ok(AuditCallReply::Missing) => why = format!("the replica on {node} is not open"),
-                Ok(AuditCallReply::Failed(error)) | Err(error) => why = format!("{node}: {error}"),
+        let position_source = self.position_sources.lock().get(&group).copied();
+        let mut holders = self.groups.holders(group);
+        holders.sort_by_key(|node| Some(*node) != position_source);
+
+        let mut why = NO_REPLICA.to_owned();
+        for node in holders {
+            match usable(node, self.ask(node, call).await) {
                 Ok(reply) => return Ok(reply),
+                Err(error) => why = error,
             }
         }
         Err(why)
+    }
+}
+
+const NO_REPLICA: &str = "no node has a replica of it";
+
+/// Turns a node's reply into an error if another node should be asked.
+fn usable(node: NodeId, reply: Result<AuditCallReply, String>) -> Result<AuditCallReply, String> {
+    match reply {
+        Ok(AuditCallReply::Missing) => Err(format!("the replica on {node} is not open")),
+        Ok(AuditCallReply::Failed(error)) | Err(error) => Err(format!("{node}: {error}")),
+        Ok(reply) => Ok(reply),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::core::Core;
 use crate::fleet::ring::{PartitionRouter, Replicas};
 
 /// How long a replica that is not at rest may take to catch up before a read.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a replica may take to apply an entry that others have applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -32,6 +32,8 @@ struct Shared {
     now: LogTime,
     index: u64,
     dead: BTreeSet<NodeId>,
+    /// This node's replicas apply nothing, and wait in vain to catch up.
+    stuck: Option<NodeId>,
     /// Commands that nodes have proposed.
     proposed: Vec<AuditCommand>,
 }
@@ -39,8 +41,9 @@ struct Shared {
 impl Shared {
     fn apply(&mut self, group: GroupId, command: &AuditCommand) -> AuditReply {
         self.index += 1;
-        let replicas = self.chains.get_mut(&group).expect("the group exists").values_mut();
-        replicas.map(|chain| chain.apply(self.now, command.clone())).last().expect("it has a replica")
+        let replicas = self.chains.get_mut(&group).expect("the group exists").iter_mut();
+        let replicas = replicas.filter(|(node, _)| self.stuck != Some(**node));
+        replicas.map(|(_, chain)| chain.apply(self.now, command.clone())).last().expect("it has a replica")
     }
 }
 
@@ -131,7 +134,12 @@ impl AuditReplica for TestReplica {
         self.node.shared.lock().index
     }
 
-    async fn catch_up(&self) {}
+    async fn catch_up(&self) {
+        let is_stuck = self.node.shared.lock().stuck == Some(self.node.me);
+        if is_stuck {
+            longshore_core::Runtime::sleep(super::groups::CATCH_UP_TIMEOUT).await;
+        }
+    }
 
     async fn until_applied(&self, index: u64) -> bool {
         self.applied() >= index
@@ -248,6 +256,17 @@ async fn segments_leave_the_state_when_two_of_three_have_saved_them() {
         fleet.pass(node).await;
     }
     assert_eq!(fleet.take_proposed(), [], "a fleet at rest stays at rest");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stuck_replica_hides_no_event() {
+    let fleet = Fleet::new(&[7]);
+    fleet.record_many(7, 2);
+    fleet.shared.lock().stuck = Some(NODES[0]);
+    fleet.record_many(7, 3);
+
+    let page = fleet.nodes[0].client.list(&EventFilter::new(Rights::All), None, 100).await;
+    assert_eq!((page.events.len(), page.unread), (5, vec![]));
 }
 
 #[tokio::test(start_paused = true)]
