@@ -59,8 +59,8 @@ pub(crate) struct CanArgs {
     /// Name or id of the container that this concerns
     #[arg(value_name = "CONTAINER")]
     container: Option<String>,
-    /// Session of the operation
-    #[arg(long, value_name = "SESSION")]
+    /// Project or session of the operation
+    #[arg(long, visible_alias = "project", value_name = "SESSION")]
     session: Option<String>,
     /// Node that would do the work [default: that of the container]
     #[arg(long, value_name = "NODE")]
@@ -72,8 +72,8 @@ pub(crate) struct CanArgs {
 /// Limits of the roles that a command grants.
 #[derive(Debug, Args)]
 pub(crate) struct LimitArgs {
-    /// Only for operations in sessions that match this pattern, such as 'ci-*'; may be repeated
-    #[arg(long = "session", value_name = "PATTERN")]
+    /// Only for projects and sessions that match this pattern, such as 'ci-*'; may be repeated
+    #[arg(long = "session", visible_alias = "project", value_name = "PATTERN")]
     sessions: Vec<String>,
     /// Only on nodes with this label; may be repeated
     #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = names::parse_label)]

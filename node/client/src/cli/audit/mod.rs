@@ -79,8 +79,8 @@ pub(crate) struct EventFilterArgs {
     /// Only events of this user; also `root`, and `fleet` for the fleet itself
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Only events of this session
-    #[arg(long, value_name = "SESSION")]
+    /// Only events of this project or session
+    #[arg(long, visible_alias = "project", value_name = "SESSION")]
     session: Option<String>,
     /// Only events of this last period, such as 1h
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]

@@ -54,7 +54,7 @@ watcher   custom     own          read logs
 fn access_token_is_alone_on_standard_output() {
     let site = TestServer::new();
     let token = |args: &[&str]| site.run(&[&["access", "token"][..], args].concat());
-    let created = token(&["create", "ci", "--role", "viewer", "--session", "ci-*"]);
+    let created = token(&["create", "ci", "--role", "viewer", "--project", "ci-*"]);
     assert_eq!(created.ok(), "LSA1-secret\n");
     assert!(created.stderr.contains("the token a1 of ci expires in 90d"), "{created:?}");
     assert!(created.stderr.contains("set LONGSHORE_TOKEN"), "{created:?}");

@@ -62,6 +62,7 @@ fn spelling(arg: &Arg) -> String {
             true => format!("`--{long} {}`", values.replace('|', "\\|")),
             false => format!("`--{long}`"),
         }))
+        .chain(arg.get_visible_aliases().into_iter().flatten().map(|alias| format!("`--{alias}`")))
         .collect();
     if flags.is_empty() { format!("`{}`", values.replace('|', "\\|")) } else { flags.join(", ") }
 }
