@@ -54,6 +54,7 @@ def check_more_hosts(reader):
         eventually(lambda: reader.printed_by("longshore node ls").count("%") == 3 * HOSTS)
 
     reader.follow(f"{MORE_HOSTS}#add-the-hosts", before={"node ls": until_all_have_reported})
+    reader.until("longshore status", "is only on ash\n    longshore point create shop")
     reader.alike = ["birch", "cedar"]
     waits = {
         "curl": lambda: reader.until("curl -s 10.0.0.2:8080 10.0.0.3:8080", "hello\nhello"),

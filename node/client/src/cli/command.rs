@@ -165,11 +165,14 @@ Examples:
     /// Follow operations: the records of pulls, builds, starts and stops
     #[command(subcommand)]
     Op(OpCommand),
-    /// Run a compose file on the fleet, and keep it running when its host dies
+    /// Run a compose file on the fleet
     ///
     /// Only the services that have changed are replaced, one container after the other. If a new
     /// container does not become healthy, all return to the last version. Every host serves the
     /// published ports.
+    ///
+    /// When its host dies, a project without data starts on another host. A project with data
+    /// waits for `project failover`, unless it has automatic failover.
     #[command(after_help = "\
 Examples:
   longshore up

@@ -119,9 +119,10 @@ Examples:
   longshore cp ./site web.1:/usr/share/nginx/html
   longshore cp db:/dumps - | tar -x")]
     Cp(CopyArgs),
-    /// List the containers of all nodes
+    /// List the containers of this folder's project, or of all nodes
     ///
-    /// Those of an unreachable engine are shown as last seen.
+    /// Outside a project's folder, and with --all, --on, --quiet or --format json, the list covers
+    /// all nodes. The containers of an unreachable engine are shown as last seen.
     #[command(after_help = "\
 Examples:
   longshore ps

@@ -31,7 +31,7 @@ pub(super) struct EngineListArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct PsArgs {
-    /// Also list stopped containers
+    /// Also list stopped containers, and those of all projects
     #[arg(long, short)]
     pub(super) all: bool,
     #[command(flatten)]

@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::error::{CliError, Exit};
 use super::terminal::Terminal;
+use longshore_api::client::Target;
 use longshore_api::command::READY_LINE;
 use longshore_api::config::{SYSTEM_DATA_DIR, Settings};
 
@@ -63,6 +64,17 @@ pub(super) fn check(data_dir: &Path) -> Result<(), CliError> {
     }
 }
 
+/// Whether `target` is the socket of a node that systemd runs on this host.
+pub(super) fn runs(target: &Target) -> bool {
+    let data_dir = Path::new(SYSTEM_DATA_DIR);
+    matches!(target, Target::Unix(socket) if socket.starts_with(data_dir)) && check(data_dir).is_ok()
+}
+
+/// Adds `--service` to the `longshore join` command in `text`, if there is one.
+pub(super) fn with_flag(text: &str) -> String {
+    text.replace("longshore join --token ", &format!("longshore join {FLAG} --token "))
+}
+
 fn failed(message: String) -> CliError {
     CliError::new(Exit::Failed, message)
 }
@@ -76,8 +88,7 @@ fn forward_until_ready(child: &mut Child, terminal: &mut Terminal) -> Result<boo
             return Ok(true);
         }
         // The next host is likely to have the package, too.
-        terminal
-            .print(&format!("{}\n", line.replace("    longshore join ", "    longshore join --service ")))?;
+        terminal.print(&format!("{}\n", with_flag(&line)))?;
     }
     Ok(false)
 }

@@ -8,6 +8,7 @@ use super::args::{Format, ListArgs};
 use super::cli_context::CliContext;
 use super::error::CliError;
 use super::output::{self, Text};
+use super::service;
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::{TokenCreate, TokenCreated, TokenState, TokenView};
 
@@ -55,7 +56,13 @@ pub(super) async fn token(cli: &mut CliContext<'_>, command: TokenCommand) -> Re
             if args.quiet {
                 return cli.print(&format!("{}\n", created.token));
             }
-            cli.show(args.format, &created, |created, _| render_created(created))
+            // Without the flag, the new node would end with its terminal.
+            let join_command = if service::runs(cli.client.target()) {
+                service::with_flag(&created.join_command)
+            } else {
+                created.join_command.clone()
+            };
+            cli.show(args.format, &created, |created, _| render_created(created, &join_command))
         }
         TokenCommand::Ls(args) => {
             let tokens = cli.client.list_tokens().await?;
@@ -74,7 +81,7 @@ pub(super) async fn token(cli: &mut CliContext<'_>, command: TokenCommand) -> Re
     }
 }
 
-pub(super) fn render_created(created: &TokenCreated) -> String {
+fn render_created(created: &TokenCreated, join_command: &str) -> String {
     let info = &created.info;
     let fields = output::fields(&[
         ("token", created.token.clone()),
@@ -82,7 +89,7 @@ pub(super) fn render_created(created: &TokenCreated) -> String {
         ("expires in", output::span(info.expires_in_ms)),
         ("uses", uses(info.uses_max)),
     ]);
-    format!("{fields}\nTo add a host, run on it:\n    {}\n", created.join_command)
+    format!("{fields}\nTo add a host, run on it:\n    {join_command}\n")
 }
 
 pub(super) fn render_list(tokens: &[TokenView], colour: bool) -> String {

@@ -189,7 +189,7 @@ async fn wait_for_hosts(cli: &mut CliContext<'_>, wanted: u32, has_systemd: bool
         let request = TokenCreate { ttl_ms: Some(TOKEN_TTL_MS), uses: Some(wanted - present) };
         let mut command = cli.client.create_token(&request).await?.join_command;
         if has_systemd {
-            command = command.replace("longshore join ", "longshore join --service ");
+            command = service::with_flag(&command);
         }
         let more = output::count((wanted - present) as usize, "more host");
         cli.print(&format!("Waiting for {more}. Run on each:\n    {command}\n"))?;
