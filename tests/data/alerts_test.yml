@@ -123,7 +123,7 @@ tests:
           - exp_labels: { severity: warning, instance: birch }
             exp_annotations:
               summary: "The disk of birch is slow: one write in a hundred takes longer than 0.1 s"
-              description: "Move the data folder to a faster disk, or keep other work away from it."
+              description: "Move the state directory to a faster disk, or keep other work away from it."
 
   - name: a disk that is full in ten hours, and one that is half full
     interval: 5m

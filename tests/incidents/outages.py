@@ -20,7 +20,7 @@ SERVER = "trap 'exit 0' TERM; busybox httpd -f -h / & wait"
 
 
 class MixedHosts(ImageHosts):
-    """The node p2 runs without systemd, and its data folder is not on the disk of its volumes."""
+    """The node p2 runs without systemd, and its state directory is not on the disk of its volumes."""
 
     def form(self):
         (self.folder / "2").unlink()
@@ -121,7 +121,7 @@ def stalled_disk(hosts, number):
 
 def check_stalled_disk_is_named_on_every_node(hosts):
     results = []
-    for number, content in ((3, "the data folder and Docker's volumes"), (2, "Docker's volumes")):
+    for number, content in ((3, "the state directory and Docker's volumes"), (2, "Docker's volumes")):
         before, named = proxies(hosts, number), f"the disk with {content} of p{number} has taken no write"
         with stalled_disk(hosts, number):
             began = time.monotonic()

@@ -43,12 +43,12 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Why the data folder cannot be used. A retry does not help.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeStoreError {
-    #[error("cannot {action} {file} in the data folder: {source}")]
+    #[error("cannot {action} {file} in the state directory: {source}")]
     Io { action: &'static str, file: &'static str, source: std::io::Error },
-    #[error("{file} in the data folder is damaged: {detail}")]
+    #[error("{file} in the state directory is damaged: {detail}")]
     Damaged { file: &'static str, detail: String },
     #[error(
-        "this data folder was written by a later version: install longshore {release} or later on this \
+        "this state directory was written by a later version: install longshore {release} or later on this \
          host; nothing in the folder was changed"
     )]
     Newer { release: String },

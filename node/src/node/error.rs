@@ -11,9 +11,9 @@ use crate::fleet::recovery::RestartError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    #[error("this data folder already belongs to node {name:?} of fleet {fleet}")]
+    #[error("this state directory already belongs to node {name:?} of fleet {fleet}")]
     AlreadyMember { name: String, fleet: String },
-    #[error("this data folder belongs to no fleet")]
+    #[error("this state directory belongs to no fleet")]
     NoFleet,
     #[error("this node {why}, and the fleet refuses its certificate permanently")]
     Gone { why: String },
@@ -89,14 +89,14 @@ impl NodeError {
             }
             Self::NoFleet => "found a fleet with `longshore init`, or join one with `longshore join`",
             Self::Gone { .. } => {
-                "to add this host as a new node, rename the data folder, which may have data of projects, and run `longshore join`"
+                "to add this host as a new node, rename the state directory, which may have data of projects, and run `longshore join`"
             }
             Self::Denied(_) => "create a new token with `longshore token create` on a node of the fleet",
             Self::Clock(_) => "set this host's clock, on most hosts with `timedatectl set-ntp true`",
             Self::Name { name, .. } => {
                 return Some(format!(
                     "if this host replaces that node, run `longshore node rm {name}` on another node, and join \
-                     again; otherwise choose another name with --name. The data folder can be used again"
+                     again; otherwise choose another name with --name. The state directory can be used again"
                 ));
             }
             Self::Unreachable(_) => {
@@ -107,7 +107,7 @@ impl NodeError {
                 "choose another port with --listen IP:PORT, or stop the program that uses it"
             }
             Self::Damaged(_) => {
-                "run `longshore node rm` on another node, rename this data folder, which may have data of projects, and run `longshore join`"
+                "run `longshore node rm` on another node, rename this state directory, which may have data of projects, and run `longshore join`"
             }
             Self::Refused(_)
             | Self::Store(_)

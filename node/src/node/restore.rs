@@ -44,12 +44,12 @@ pub enum RestoreError {
     #[error("the snapshot cannot be restored: {0}")]
     Snapshot(#[from] SnapshotError),
     #[error(
-        "the data folder belongs to node {node:?} of fleet {fleet}; to restore fleet {snapshot}, \
-         an empty folder is needed"
+        "the state directory belongs to node {node:?} of fleet {fleet}; to restore fleet {snapshot}, \
+         an empty one is needed"
     )]
     Belongs { node: String, fleet: String, snapshot: String },
     #[error(
-        "the data folder is not empty: it has {found}; to restore fleet {snapshot}, an empty folder is needed"
+        "the state directory is not empty: it has {found}; to restore fleet {snapshot}, an empty one is needed"
     )]
     NotEmpty { found: String, snapshot: String },
     #[error("the fleet has {old} groups, and groups cannot be merged into {new}")]
@@ -58,9 +58,9 @@ pub enum RestoreError {
     Refused(String),
     #[error(transparent)]
     Store(#[from] NodeStoreError),
-    #[error("cannot write the data folder: {0}")]
+    #[error("cannot write the state directory: {0}")]
     Storage(#[from] StorageError),
-    #[error("cannot write the data folder: {0}")]
+    #[error("cannot write the state directory: {0}")]
     Disk(#[from] std::io::Error),
     #[error("{0}")]
     Group(#[from] GroupError),

@@ -53,7 +53,7 @@ type Mapped = Result<BTreeSet<u64>, String>;
 pub fn serve(data_dir: &Path, on_ready: impl FnOnce()) -> io::Result<std::convert::Infallible> {
     let socket = data_dir.join(SOCKET);
     if UnixStream::connect(&socket).is_ok() {
-        return Err(io::Error::new(io::ErrorKind::AddrInUse, "another guard runs with this data folder"));
+        return Err(io::Error::new(io::ErrorKind::AddrInUse, "another guard runs with this state directory"));
     }
     let listener = listen(&socket)?;
     let enforcer = enforcer::start(data_dir, listen(&data_dir.join(enforcer::SOCKET))?);

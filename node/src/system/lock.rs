@@ -11,9 +11,9 @@ use rustix::fs::{FlockOperation, flock};
 /// Why a data folder cannot be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    #[error("the data folder {} is in use by process {pid}", dir.display())]
+    #[error("the state directory {} is in use by process {pid}", dir.display())]
     InUse { dir: PathBuf, pid: String },
-    #[error("cannot use the data folder {}: {source}", dir.display())]
+    #[error("cannot use the state directory {}: {source}", dir.display())]
     Io { dir: PathBuf, source: std::io::Error },
 }
 

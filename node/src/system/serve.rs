@@ -67,7 +67,7 @@ impl ServeError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Lock(LockError::InUse { .. }) => Some(
-                "longshore already runs with this data folder; stop it, or choose another folder with --data-dir PATH".to_owned(),
+                "longshore already runs with this state directory; stop it, or choose another with --data-dir PATH".to_owned(),
             ),
             Self::Node(error) => error.hint(),
             _ => None,
@@ -112,7 +112,7 @@ pub async fn serve(
             _ => e.to_string(),
         },
     })?;
-    let disk = RealDisk::open(&config.host.data_dir).map_err(system("open the data folder"))?;
+    let disk = RealDisk::open(&config.host.data_dir).map_err(system("open the state directory"))?;
     let mut api_endpoints = vec![ApiEndpoint {
         listener: Box::new(UnixApiListener::bind(&config.socket_path())?),
         access: Access::Full,

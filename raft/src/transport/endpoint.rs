@@ -163,7 +163,7 @@ impl Core {
         if node == self.me {
             return Err((
                 CloseCode::Unauthorised,
-                "both nodes have the same id; do not start two nodes from copies of one data folder",
+                "both nodes have the same id; do not start two nodes from copies of one state directory",
             ));
         }
         if directory.removed.contains(&node) {

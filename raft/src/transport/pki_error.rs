@@ -12,7 +12,7 @@ pub enum PkiError {
     #[error("invalid certificate signing request: {0}")]
     SigningRequest(String),
     #[error(
-        "the private key does not match the certificate of {0}; both must come from the same data folder"
+        "the private key does not match the certificate of {0}; both must come from the same state directory"
     )]
     KeyMismatch(String),
     #[error("the certificate of {0} was not signed by this fleet's CA; it belongs to another fleet")]

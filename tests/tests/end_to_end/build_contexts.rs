@@ -165,7 +165,7 @@ fn a_node_without_space_or_a_folder_for_contexts_runs_and_reports_it() {
     build(&fleet, 0, folder.path(), &["-t", "x:1"]).fails(
         1,
         &["opening the folder contexts"],
-        &["data folder"],
+        &["state directory"],
     );
     // Once the file is removed, the node recovers without a restart, and the next error is about
     // the disk again.

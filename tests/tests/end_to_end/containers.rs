@@ -306,7 +306,7 @@ fn a_node_with_a_new_data_folder_removes_the_old_copies_on_its_host() {
 
     let mut spec = testbed.fleet.peers[dead].spec.clone();
     let old = std::mem::replace(&mut spec.name, "new-name".to_owned());
-    std::fs::remove_dir_all(&spec.data_dir).expect("the data folder exists");
+    std::fs::remove_dir_all(&spec.data_dir).expect("the state directory exists");
     testbed.fleet.join(spec);
     eventually("the old copy to be removed", TIMEOUT, || engine_containers(&testbed, dead).is_empty());
     assert_eq!(others.iter().map(|number| running(&testbed, *number)).sum::<usize>(), 3);

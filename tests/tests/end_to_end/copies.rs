@@ -59,7 +59,7 @@ fn assert_one_refused(spec: &PeerSpec, name: &str) -> Duration {
     let watch = Stopwatch::start();
     let ended = spec.run_to_exit(&Start::Run);
     let took = watch.elapsed();
-    ended.fails(1, &["this data folder", &format!("of node {name}"), "run `longshore join`"], &[]);
+    ended.fails(1, &["this state directory", &format!("of node {name}"), "run `longshore join`"], &[]);
     measuring::assert_within(took, REFUSED_WITHIN);
     took
 }
@@ -164,6 +164,6 @@ fn of_two_copies_that_start_together_one_is_refused() {
     let logs: Vec<String> = twins.iter().map(|twin| twin.stderr()).collect();
     assert_eq!(ended.iter().filter(|ended| **ended).count(), 1, "{logs:#?}");
     let refused = &logs[usize::from(ended[1])];
-    assert!(refused.contains("this data folder is a copy of node"), "{refused}");
+    assert!(refused.contains("this state directory is a copy of node"), "{refused}");
     drop(twins);
 }

@@ -56,7 +56,7 @@ settings! {
             .kept(),
 
         /// Address of the HTTP API over TCP, or none. It must be a loopback address and serves
-        /// reads only. The unix socket in the data folder always serves everything.
+        /// reads only. The unix socket in the state directory always serves everything.
         api: Option<SocketAddr> = required("api", addresses::parse_api)
             .default_from("127.0.0.1:7400, or the listen address if that is loopback", defaults::api)
             .example("\"127.0.0.1:7400\"")
@@ -377,8 +377,8 @@ settings! {
             .default("2GiB")
             .kept(),
 
-        /// Free space that build contexts and layers leave on the disk of the data folder. Default:
-        /// 5 % of the disk, at least 1GiB and at most 16GiB.
+        /// Free space that build contexts and layers leave on the disk of the state directory.
+        /// Default: 5 % of the disk, at least 1GiB and at most 16GiB.
         // With less than 64 MiB free, a new segment of the log may not fit.
         disk_floor: Option<u64> = optional("limits.disk_floor", size("64MiB", "1TiB"))
             .example("\"1GiB\"")
@@ -387,7 +387,8 @@ settings! {
 
     /// The images that this node stores for the fleet, and those in its engine.
     pub struct ImagesConfig {
-        /// Disk space for the layers of images in the data folder. Default: a quarter of the disk.
+        /// Disk space for the layers of images in the state directory. Default: a quarter of the
+        /// disk.
         bytes: Option<u64> = optional("limits.images", size("64KiB", "64TiB"))
             .example("\"50GiB\"")
             .kept(),

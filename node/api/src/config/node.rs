@@ -31,7 +31,7 @@ const SHARED_SOCKET_NAME: &str = "api.sock";
 const TOKEN_FILE_MAX_BYTES: u64 = 4096;
 
 pub(super) const NO_DATA_DIR: &str =
-    "no data folder: $HOME is not set to an absolute path; choose a folder with --data-dir DIR";
+    "no state directory: $HOME is not set to an absolute path; choose a folder with --data-dir DIR";
 
 /// Text that must not be shown. Its `Debug` output hides it.
 #[derive(Clone, PartialEq, Eq)]

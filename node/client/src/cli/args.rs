@@ -26,7 +26,8 @@ pub(super) fn args_of<T: Args>(words: &[&str]) -> Result<T, CliError> {
 #[command(next_help_heading = "Global options")]
 pub(super) struct GlobalArgs {
     /// Node to connect to: the path of its socket, ssh://USER@HOST, https://HOST:PORT, or
-    /// http://IP:PORT (read-only) [env: LONGSHORE_HOST] [default: the socket in the data folder]
+    /// http://IP:PORT (read-only) [env: LONGSHORE_HOST] [default: the socket in the state
+    /// directory]
     #[arg(long, global = true, value_name = "URL|PATH")]
     pub(super) host: Vec<String>,
     /// Fleet to use [env: LONGSHORE_CONTEXT] [default: that of `context use`]
@@ -37,12 +38,12 @@ pub(super) struct GlobalArgs {
     /// The project that the working folder has added to the line, with its folder.
     #[arg(skip)]
     pub(super) implied_project: Option<(String, PathBuf)>,
-    /// Data folder of the node [env: LONGSHORE_DATA_DIR] [default: /var/lib/longshore as root, else
-    /// ~/.local/share/longshore]
+    /// State directory of the node [env: LONGSHORE_DATA_DIR] [default: /var/lib/longshore as root,
+    /// else ~/.local/share/longshore]
     #[arg(long, global = true, value_name = "DIR")]
     pub(super) data_dir: Option<String>,
-    /// Configuration file [env: LONGSHORE_CONFIG] [default: longshore.toml in the data folder, if
-    /// it exists]
+    /// Configuration file [env: LONGSHORE_CONFIG] [default: longshore.toml in the state directory,
+    /// if it exists]
     #[arg(long, global = true, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     /// When to colour the output

@@ -112,7 +112,7 @@ pub(super) fn gateway(
         || global.data_dir.is_none() && terminal.variables.contains_key("LONGSHORE_HOST");
     if names_host {
         return Err(CliError::new(Exit::Usage, "the sockets belong to the node on this host")
-            .hint("name its data folder with --data-dir instead of --host or LONGSHORE_HOST"));
+            .hint("name its state directory with --data-dir instead of --host or LONGSHORE_HOST"));
     }
     let config = global.config_path(&terminal.variables);
     let flag = global.data_dir.as_deref();
@@ -122,7 +122,9 @@ pub(super) fn gateway(
     })?;
     if !data_dir.is_dir() {
         let message = format!("there is no node in {}", data_dir.display());
-        return Err(CliError::new(Exit::Usage, message).hint("name the node's data folder with --data-dir"));
+        return Err(
+            CliError::new(Exit::Usage, message).hint("name the node's state directory with --data-dir")
+        );
     }
     let node = OwnNode { sockets: GatewaySockets::of(&data_dir), data_dir };
     match command {

@@ -30,7 +30,7 @@ pub(super) async fn leave(cli: &mut CliContext<'_>, args: LeaveArgs) -> Result<(
     let warnings = unreturned_data(cli).await;
     cli.terminal.report(&warnings);
     let question = format!(
-        "Remove the node at {} from its fleet for good and stop it? Its data folder stays, but no node can start on it again.",
+        "Remove the node at {} from its fleet for good and stop it? Its state directory stays, but no node can start on it again.",
         cli.client.place()
     );
     cli.terminal.confirm(&question, args.yes)?;

@@ -106,10 +106,10 @@ pub(super) fn local_error(error: impl Into<ContextError>) -> EngineError {
             "waiting for space on this node: {error}; raise limits.build_contexts on it if builds wait too long"
         )),
         ContextError::Blob(error @ BlobError::NoSpace { .. }) => unavailable(format!(
-            "waiting for disk space on this node: {error}; free space on the disk of its data folder, or lower limits.disk_floor"
+            "waiting for disk space on this node: {error}; free space on the disk of its state directory, or lower limits.disk_floor"
         )),
         error => unavailable(format!(
-            "error on this node: {error}; check its log, and that its user owns the data folder"
+            "error on this node: {error}; check its log, and that its user owns the state directory"
         )),
     }
 }

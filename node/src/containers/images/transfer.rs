@@ -75,7 +75,7 @@ impl Layers {
                 "raise limits.images there, or see what takes the space with `longshore image ls`"
             }
             ContextError::Blob(BlobError::NoSpace { .. }) => {
-                "free space on the disk of its data folder, or lower limits.disk_floor"
+                "free space on the disk of its state directory, or lower limits.disk_floor"
             }
             _ => "check its log and its disk",
         };

@@ -66,20 +66,20 @@ impl Refused {
         let at = |text: &str| self.seen_at.map(|at| format!("{text}{at}")).unwrap_or_default();
         match self.why {
             Refusal::Runs => {
-                format!("this data folder is a copy of node {node}{}; {advice}", at(", which runs at "))
+                format!("this state directory is a copy of node {node}{}; {advice}", at(", which runs at "))
             }
             Refusal::Rival(_) => format!(
-                "this data folder is a copy of node {node}{}; {advice}",
+                "this state directory is a copy of node {node}{}; {advice}",
                 at(", which is starting at ")
             ),
             Refusal::Copy => format!(
-                "this data folder is a copy of node {node}, which has since run from another \
+                "this state directory is a copy of node {node}, which has since run from another \
                  copy{}; {advice}",
                 at(", last at ")
             ),
             Refusal::Removed => format!("node {node} was removed from the fleet; {advice}"),
             Refusal::Older | Refusal::Behind(_) => format!(
-                "this data folder holds an older state of node {node}: writes that the node has \
+                "this state directory holds an older state of node {node}: writes that the node has \
                  acknowledged are missing here; {advice}"
             ),
         }

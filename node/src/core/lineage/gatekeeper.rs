@@ -62,7 +62,7 @@ impl Gatekeeper for PeerGatekeeper {
                     if !matches!(why, Refusal::Behind(_)) {
                         tracing::warn!(
                             node = %from, %address, ?why,
-                            "refused a node: its data folder is copied or outdated"
+                            "refused a node: its state directory is copied or outdated"
                         );
                     }
                     ClaimReply::Refused { why, seen_at }

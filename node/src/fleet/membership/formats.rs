@@ -53,7 +53,7 @@ pub(crate) async fn follow_level(core: Arc<Core>, store: NodeStore, stop: Cancel
             // First make sure that older programs refuse this data folder.
             match store.raise_level(level) {
                 Ok(()) => core.formats.agree(level),
-                Err(error) => tracing::error!(%error, "cannot raise the format level of the data folder"),
+                Err(error) => tracing::error!(%error, "cannot raise the format level of the state directory"),
             }
         }
         tokio::select! {

@@ -82,8 +82,8 @@ impl NodeApi {
         let volumes = self.core.volumes_stalled_for(node.id);
         let seconds = data.max(volumes)?.as_secs();
         let content = match (data, volumes) {
-            (Some(_), Some(_)) => "the data folder and Docker's volumes",
-            (Some(_), None) => "the data folder",
+            (Some(_), Some(_)) => "the state directory and Docker's volumes",
+            (Some(_), None) => "the state directory",
             (None, _) => "Docker's volumes",
         };
         let name = &node.profile.name;

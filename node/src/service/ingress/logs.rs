@@ -34,7 +34,7 @@ impl NodeApi {
         let count = query.tail.unwrap_or(TAIL_USUAL);
         if count > TAIL_MAX {
             return Err(invalid(
-                "--tail takes 1,000 at most; each host has more in proxy/access.log of its data folder",
+                "--tail takes 1,000 at most; each host has more in proxy/access.log of its state directory",
             ));
         }
         self.require_format(FormatLevel::V0_19).await?;

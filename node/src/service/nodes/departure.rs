@@ -213,7 +213,7 @@ impl NodeApi {
             let message = format!("{name} is the last node of the fleet, and cannot be removed");
             return Err(ApiError::new(ErrorCode::Conflict, message).hint(
                 "to end the fleet, run `longshore hand-back` in the folder of each project, and then stop \
-                       the node; keep its data folder, which has the backups",
+                       the node; keep its state directory, which has the backups",
             ));
         }
         let dead: Vec<String> =

@@ -79,7 +79,7 @@ fn context_error(error: impl Into<ContextError>) -> ApiError {
         }
         BlobError::Io { .. } => {
             ApiError::new(ErrorCode::Internal, format!("cannot store the build context: {error}"))
-                .hint("check this node's log, its free disk space and the owner of its data folder")
+                .hint("check this node's log, its free disk space and the owner of its state directory")
         }
     }
 }

@@ -258,7 +258,7 @@ impl NodeApi {
             };
             if matches!(item.kind, DataKind::Folder(_)) {
                 // Only the host knows the path. This text stays if it does not answer.
-                place.location = format!("projects/{} in the node's data folder", item.on_engine);
+                place.location = format!("projects/{} in the node's state directory", item.on_engine);
                 if self.work.points.responds(item.node)
                     && let Some(found) = self.work.projects.locate(item.node, item.on_engine).await
                 {

@@ -20,7 +20,7 @@ const CERTIFICATE: &str = "certificate";
 #[derive(utoipa::OpenApi)]
 #[openapi(info(
     title = "Longshore",
-    description = "The API of a Longshore node. The unix socket in the node's data folder accepts all \
+    description = "The API of a Longshore node. The unix socket in the node's state directory accepts all \
                    requests. The port for https, and the socket for all users of the host, accept what \
                    the roles of the client allow. The port for http accepts only reads (GET), and none \
                    below /v1/access. After 10 failed authentications within a minute, an address gets \

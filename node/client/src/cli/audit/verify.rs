@@ -57,7 +57,7 @@ pub(super) async fn verify(cli: &mut CliContext<'_>, args: VerifyArgs) -> Result
             format!("the audit log is damaged: {} found", output::count(faults, "fault")),
         )
         .hint(
-            "damaged copies are in the folder audit/ of the node's data folder; if you delete one, the node \
+            "damaged copies are in the folder audit/ of the node's state directory; if you delete one, the node \
              fetches it again from another node",
         )),
     }

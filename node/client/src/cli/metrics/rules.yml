@@ -43,7 +43,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow: one write in a hundred takes longer than 0.1 s"
-          description: "Move the data folder to a faster disk, or keep other work away from it."
+          description: "Move the state directory to a faster disk, or keep other work away from it."
       - alert: LongshoreDiskFills
         expr: >-
           longshore_disk_free_bytes / longshore_disk_size_bytes < 0.1

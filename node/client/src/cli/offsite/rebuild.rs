@@ -137,7 +137,7 @@ async fn check_mode(client: &Client, wants_rehearsal: bool) -> Result<(), CliErr
         _ => return Ok(()),
     };
     Err(CliError::new(Exit::Failed, message)
-        .hint(format!("to go on with it, {advice}; a new fleet needs a host with an empty data folder")))
+        .hint(format!("to go on with it, {advice}; a new fleet needs a host with an empty state directory")))
 }
 
 /// Under systemd if that can run it, and otherwise as a process that outlives this one.

@@ -45,10 +45,10 @@ Examples:
   longshore snapshot inspect fleet.age
   longshore snapshot inspect fleet.age --passphrase-file - --format json < passphrase")]
     Inspect(InspectArgs),
-    /// Restore a snapshot as a new fleet of one node, in an empty data folder
+    /// Restore a snapshot as a new fleet of one node, in an empty state directory
     ///
     /// Start the node with `longshore serve`, then let other hosts join. The new fleet refuses
-    /// nodes of the old one: rename their data folders and let them join, too.
+    /// nodes of the old one: rename their state directories and let them join, too.
     #[command(after_help = "\
 Examples:
   longshore snapshot restore fleet.age

@@ -53,7 +53,7 @@ impl Hosting {
         let is_own = self.locate(volume).await?.state == FolderState::Own;
         match self.data_host().files(volume).await? {
             Some(files) if is_own => Ok(files),
-            _ => Err(failed(volume, "the node's data folder does not have it")),
+            _ => Err(failed(volume, "the node's state directory does not have it")),
         }
     }
 
