@@ -15,6 +15,7 @@ sys.path.append(str(ROOT / "tests/harness"))
 # What a new user reads to begin on one host, grow, add a domain and a bucket, repair, restore, rebuild and leave.
 NEW_USERS_PATH = [
     "README.md",
+    "docs/README.md",
     *(f"docs/first-steps/{name}.md" for name in ("install", "getting-started", "more-hosts", "production", "concepts")),
     *(f"docs/guides/{name}.md" for name in ("https", "offsite", "hosts", "backups", "rebuild", "leaving")),
 ]
@@ -60,6 +61,12 @@ class ManualTest(unittest.TestCase):
         manual = [file for file in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")] if "design" not in file.parent.parts[-1:]]
         commands = [command for file in manual for command in pages.commands_of(str(file.relative_to(ROOT)))]
         self.assertEqual([command.place for command in commands if command.output and command.place not in compared], [])
+
+    def test_index_names_every_page(self) -> None:
+        index = (ROOT / "docs/README.md").read_text()
+        parts = ("first-steps", "guides", "reference")
+        names = [str(file.relative_to(ROOT / "docs")) for part in parts for file in (ROOT / "docs" / part).rglob("*.md")]
+        self.assertEqual([name for name in names if f"]({name})" not in index], [])
 
     def test_path_of_a_new_user_is_short(self) -> None:
         words = {page: len((ROOT / page).read_text().split()) for page in NEW_USERS_PATH}
