@@ -22,3 +22,25 @@ pub fn quoted_up_to(text: &str, chars_max: usize) -> String {
         None => format!("{text:?}"),
     }
 }
+
+/// Whether a message has this host's name as a word of its own. `web` is not in `web-2` or `shop-web`.
+pub fn names_host(message: &str, host: &str) -> bool {
+    let is_in_names = |letter: char| letter.is_alphanumeric() || matches!(letter, '-' | '_' | '.');
+    // A sentence may end with the name.
+    message.split(|letter| !is_in_names(letter)).any(|word| word.trim_end_matches('.') == host)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names_host;
+
+    #[test]
+    fn host_is_named_only_by_its_whole_name() {
+        for message in ["web does not respond", "it runs on web.", "on web, the disk is full", "n1 (web)"] {
+            assert!(names_host(message, "web"), "{message}");
+        }
+        for message in ["web-2 does not respond", "shop-web is down", "a webhook", "web.example.com"] {
+            assert!(!names_host(message, "web"), "{message}");
+        }
+    }
+}

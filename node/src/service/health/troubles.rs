@@ -6,6 +6,7 @@ use std::time::Duration;
 use longshore_core::{FormatLevel, Runtime};
 use longshore_model::control::Command;
 use longshore_model::control::troubles::{Trouble, Troubles};
+use longshore_model::messages::names_host;
 
 use super::problems::{Code, Problem};
 use crate::service::NodeApi;
@@ -55,7 +56,7 @@ impl NodeApi {
                     code.is_of_a_project() && known.iter().chain(&found).any(|it| it.what == trouble.what);
                 let limit = if code.is_of_fleet() && !code.is_of_a_project() { 1 } else { SAME_KIND_MAX };
                 if known.iter().chain(&found).filter(is_like).count() < limit && !is_known {
-                    let is_named = code.is_of_fleet() || trouble.what.contains(&node.profile.name);
+                    let is_named = code.is_of_fleet() || names_host(&trouble.what, &node.profile.name);
                     let place = if is_named { String::new() } else { format!("on {}, ", node.profile.name) };
                     let problem = Problem::new(code, place + &trouble.what, &trouble.remedy);
                     found.push(problem.of((!code.is_of_fleet()).then_some(node.id)));

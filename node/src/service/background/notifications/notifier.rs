@@ -11,6 +11,7 @@ use futures_util::{StreamExt, stream};
 use longshore_core::detector::PeerState;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::control::{ANNOUNCED_MAX, Notice, Notification, NotifyCommand, ReceiverKind, Topic};
+use longshore_model::messages::names_host;
 use longshore_raft::transport::Lane;
 
 use super::Notifier;
@@ -193,7 +194,7 @@ impl Notifier {
     fn with_host(&self, mut notice: Notice) -> Notice {
         if let Some(node) = notice.topic.node {
             let host = node_name(&self.core, node);
-            if !notice.what.contains(&host) && !notice.remedy.contains(&host) {
+            if !names_host(&notice.what, &host) && !names_host(&notice.remedy, &host) {
                 notice.what = format!("on {host}, {}", notice.what);
             }
         }

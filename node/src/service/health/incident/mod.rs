@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all, join3};
 use longshore_api::types::Incident;
 use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_model::messages::names_host;
 use longshore_model::operations::{CopyState, Kept, SessionId};
 use longshore_model::projects::Project;
 
@@ -121,7 +122,7 @@ impl NodeApi {
             let stranded = || {
                 let (name, host_name) = (run.session.to_string(), self.node_name(host));
                 // A session has further gaps, such as that of its copy outside the fleet.
-                let gap = gaps.iter().find(|gap| gap.session == name && gap.what.contains(&host_name));
+                let gap = gaps.iter().find(|gap| gap.session == name && names_host(&gap.what, &host_name));
                 let plain_run = run.service().is_none().then(|| run.run.to_string());
                 let lacks_a_quorum = self.router.lacks_quorum_for(&run.session);
                 Stranded { name, host, need: Need::Data { gap: gap.cloned(), plain_run }, lacks_a_quorum }
