@@ -334,6 +334,10 @@ impl TryFrom<WMembership> for Membership {
         if wire.configs.is_empty() && wire.members.is_empty() {
             return Ok(Membership::default());
         }
+        // openraft accepts such a membership, although no quorum of it can ever form.
+        if wire.configs.iter().any(Vec::is_empty) {
+            return Err(CodecError::Malformed("a membership has no voters".to_owned()));
+        }
         let configs: Vec<BTreeSet<ReplicaId>> =
             wire.configs.into_iter().map(|c| c.into_iter().collect()).collect();
         let nodes: std::collections::BTreeMap<ReplicaId, NodeId> =
