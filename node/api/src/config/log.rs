@@ -110,11 +110,13 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("longshore_node::points::chores", "longshore_node::points::offsite"),
     ("longshore_node::service::ingress", "longshore_node::service::background::ingress"),
     ("longshore_node::service::notifications", "longshore_node::service::background::notifications"),
-    ("longshore_node::service::offsite::snapshots", "longshore_node::service::background::snapshots"),
-    ("longshore_node::service::projects::automation", "longshore_node::service::background::deploys"),
-    // The last two have left their parents, so a directive for the parent must follow them.
+    ("longshore_node::service::projects::own_images", "longshore_node::service::projects::image_ownership"),
+    // Two modules have left their parents. A directive for the parent still covers them, unless they
+    // have one of their own, so these rows come first.
     ("longshore_node::service::offsite=", "longshore_node::service::background::snapshots="),
     ("longshore_node::service::projects=", "longshore_node::service::background::deploys="),
+    ("longshore_node::service::offsite::snapshots", "longshore_node::service::background::snapshots"),
+    ("longshore_node::service::projects::automation", "longshore_node::service::background::deploys"),
     ("longshore_node", "longshore_docker"),
     ("longshore_docker::docker", "longshore_docker"),
 ];
@@ -178,6 +180,11 @@ mod tests {
                 "longshore_node::service::projects=debug",
                 "longshore_node::service::background::snapshots",
                 false,
+            ),
+            (
+                "longshore_node::service::projects::automation=debug,longshore_node::service::projects=warn",
+                "longshore_node::service::background::deploys",
+                true,
             ),
             ("longshore_node=debug", "longshore_docker::events", true),
             ("longshore_node::docker::events=debug", "longshore_docker::events", true),

@@ -3,7 +3,7 @@
 //! `deploying` admits a deploy, and `deploy_draft` has its steps in order. Most other modules are
 //! one of these steps, a command for a running project, or a view.
 //!
-//! In all of them, `known` is the project's record before the change, and `all` is every project.
+//! A parameter `known` of the type `Project` is the project's record before the change.
 //!
 //! Must never: return or log the value of a secret or a variable.
 

@@ -127,7 +127,7 @@ impl NodeApi {
         let to = Box::pin(self.submit_job(name.clone(), trial)).await?.to;
         let asked = JobSubmission { to: Some(to), ..asked };
 
-        // A move takes all projects or none. A failover must not wait for one that cannot follow.
+        // A move begins only if all projects can follow. A failover must not wait for one that cannot.
         if asked.kind == JobKind::Move {
             let trial = JobSubmission { dry_run: true, ..asked.clone() };
             check_all_can_move(&name, &self.submit_for_companions(&companions, &trial).await?.jobs)?;

@@ -210,7 +210,7 @@ impl AutoDeployer {
         }
     }
 
-    /// After an error the record is unchanged, so the task becomes due again.
+    /// A task that fails before it has recorded its result becomes due again.
     async fn run_task(&self, Task { action, project }: Task) -> EndedTask {
         let attempt = async {
             let info = self.api.read_project(&project).await?;
