@@ -53,7 +53,7 @@ pub(crate) enum Duty {
     Supply,
     /// An off-site task: its copy to a target, or its drill. The log prints this name. Since
     /// release 0.21.0, like the next.
-    Chore,
+    OffsiteTask,
     /// Applying its newest point to warm volumes.
     Warm,
 }

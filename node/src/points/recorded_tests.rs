@@ -97,7 +97,7 @@ fn formats_of_points_match_the_records() {
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     records.check_standard(vec![
         ("duty-cover", Duty::Cover),
-        ("duty-chore", Duty::Chore),
+        ("duty-chore", Duty::OffsiteTask),
         ("duty-warm", Duty::Warm),
     ]);
     records.check_standard(vec![(

@@ -81,7 +81,7 @@ impl Points {
             Duty::Job => Box::pin(self.do_steps(name)).await,
             Duty::Keep => Box::pin(self.keep(name)).await,
             Duty::Supply => Box::pin(self.supply(name)).await,
-            Duty::Chore => Box::pin(self.do_offsite_task(name)).await,
+            Duty::OffsiteTask => Box::pin(self.do_offsite_task(name)).await,
             Duty::Warm => Box::pin(self.warm_up(name)).await,
             Duty::Cover => Box::pin(self.cover(name)).await,
         }

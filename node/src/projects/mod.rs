@@ -99,7 +99,7 @@ struct ShortServicesKey {
     down: BTreeSet<NodeId>,
 }
 
-/// The hosts that have been unable to work for so long that their projects may move.
+/// The hosts that cannot do their work, and why.
 type Outages = BTreeMap<NodeId, NodeOutage>;
 
 /// The node of a project's container.

@@ -17,7 +17,7 @@ pub(super) const VOTE_LOST_AFTER: Duration = Duration::from_secs(2);
 pub(crate) const DOWNTIME_ENDS_AFTER: Duration = Duration::from_secs(5);
 /// Its parts of operations on all nodes end. Until then, it may be restarting.
 pub(super) const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
-/// Its other steps of jobs end, and its chores move.
+/// Its other steps of jobs end, and its off-site tasks move.
 pub(crate) const STEP_ENDS_AFTER: Duration = Duration::from_secs(20);
 
 // Reasons to leave its containers where they are for longer.

@@ -95,7 +95,7 @@ impl Points {
                     new: None,
                 }));
             }
-            self.remind(task.node, &session.name, Duty::Chore);
+            self.remind(task.node, &session.name, Duty::OffsiteTask);
             return None;
         }
 

@@ -16,7 +16,7 @@ use crate::cli::output;
 use crate::cli::point_notes::warn_if_inconclusive;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(3);
-/// How long a chore may wait for a node before the command gives up.
+/// How long a copy or drill may wait for a node before the command gives up.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Subcommand)]
@@ -50,12 +50,12 @@ Examples:
     #[command(after_help = "\
 Examples:
   longshore target copy shop")]
-    Copy(ChoreArgs),
+    Copy(TaskArgs),
     /// Download a project's newest copy, and prove that it starts
     #[command(after_help = "\
 Examples:
   longshore target drill shop")]
-    Drill(ChoreArgs),
+    Drill(TaskArgs),
     /// Delete what a fleet has written before its rebuild; without WRITER, list the writers
     #[command(after_help = "\
 Examples:
@@ -107,7 +107,7 @@ pub(in crate::cli) struct AddArgs {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct ChoreArgs {
+pub(in crate::cli) struct TaskArgs {
     /// Name of the project
     #[arg(value_name = "PROJECT")]
     session: String,
@@ -136,8 +136,8 @@ pub(in crate::cli) async fn target(cli: &mut CliContext<'_>, command: TargetComm
             let key = cli.client.target_key(&named(cli, name).await?).await?.key;
             cli.print(&format!("{key}\n"))
         }
-        TargetCommand::Copy(args) => chore(cli, args, false).await,
-        TargetCommand::Drill(args) => chore(cli, args, true).await,
+        TargetCommand::Copy(args) => run_task(cli, args, false).await,
+        TargetCommand::Drill(args) => run_task(cli, args, true).await,
         TargetCommand::Prune { writer, target, force, yes } => {
             let name = named(cli, target).await?;
             if let Some(writer) = &writer {
@@ -176,7 +176,7 @@ fn check_whole(copy: &OffsiteView) -> Result<(), CliError> {
     Err(CliError::new(Exit::Partial, message).hint(hint))
 }
 
-async fn chore(cli: &mut CliContext<'_>, args: ChoreArgs, drill: bool) -> Result<(), CliError> {
+async fn run_task(cli: &mut CliContext<'_>, args: TaskArgs, drill: bool) -> Result<(), CliError> {
     let (name, what) = (&args.session, if drill { "drill" } else { "copy" });
     let failed = |why: &str| {
         CliError::new(Exit::Failed, format!("the {what} of {name} has failed: {}", output::one_line(why)))
