@@ -342,6 +342,19 @@ impl Core {
         }
     }
 
+    /// Whether this replica trusts its leader, has just heard from it, and so wants no `candidate`.
+    ///
+    /// The lease usually says the same. But a lease that was given up stays off for the whole term,
+    /// so without this check, false alarms of different nodes would add up over time.
+    pub(crate) fn hears_another_leader(&self, candidate: ReplicaId) -> bool {
+        let Some(leader) = self.leader().filter(|leader| leader.replica != candidate) else { return false };
+        let is_trusted = !self.router.is_suspect(leader.node) && !self.campaigning.load(Ordering::Acquire);
+
+        let last_contact = self.with_metrics(|m| m.last_leader_contact);
+        let recently = Duration::from_millis(self.timings.election_min_ms);
+        is_trusted && last_contact.is_some_and(|contact| contact.0.elapsed() < recently)
+    }
+
     /// Whether so many voters are suspected that an attempt is hardly worth its messages. A group
     /// that never quiesces (the control group) always tries.
     fn lacks_majority(&self) -> bool {

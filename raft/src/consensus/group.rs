@@ -253,9 +253,10 @@ impl<M: StateMachine> Group<M> {
         self.core.clone().add_learner(member).await
     }
 
-    /// Makes exactly these members the voters, through joint consensus. All of them must be
-    /// members. Former voters stay as learners, and a leader among them transfers leadership. If
-    /// leadership is lost half way, call this again on the new leader.
+    /// Makes exactly these members the voters. All of them must be members. openraft uses joint
+    /// consensus, unless each old majority overlaps each new one. Former voters stay as learners,
+    /// and a leader among them transfers leadership. If leadership is lost half way, call this
+    /// again on the new leader.
     pub async fn change_voters(&self, voters: BTreeSet<ReplicaId>) -> Result<(), GroupError> {
         self.core.clone().change_voters(voters).await
     }

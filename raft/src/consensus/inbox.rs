@@ -281,13 +281,14 @@ impl RoutedReplica for Core {
             }
             GroupBody::Vote { pre, vote, last, leadership_transfer } => {
                 self.inbox.spawn_reply(replier, async move {
-                    if pre && core.leader_is_healthy().await {
+                    let candidate = Vote::from(vote).leader_id.voted_for;
+                    if pre && (core.hears_another_leader(candidate) || core.leader_is_healthy().await) {
                         return core.decline_vote();
                     }
                     core.give_up_inherited_lease().await;
                     let rpc = wire::vote_request(vote, last, leadership_transfer, core.promises.last_vote());
                     if pre && !leadership_transfer {
-                        match core.promised_vote(rpc.vote.leader_id.voted_for).await {
+                        match core.promised_vote(candidate).await {
                             Ok(None) => {}
                             Ok(Some(vote)) => {
                                 let now = core.state.applied.read().now();

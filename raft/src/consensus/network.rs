@@ -148,6 +148,11 @@ impl Client {
     /// The size of the group, if it is large and the peer is one of its learners.
     fn size_if_among_many_learners(&self) -> Option<usize> {
         let applied = self.context.state.applied.read();
+        // A later entry may give the learner a vote. openraft would then count the answer that we
+        // make up for a skipped heartbeat.
+        if !self.context.promises.is_last_membership(applied.membership.log_id().as_ref()) {
+            return None;
+        }
         let group = applied.membership.membership();
         let is_learner =
             group.get_node(&self.link.to).is_some() && group.voter_ids().all(|v| v != self.link.to);
@@ -156,13 +161,9 @@ impl Client {
 
     /// Whether the peer has to wait for its first message of this term.
     fn waits_for_its_turn(&self) -> bool {
-        let NetworkContext { introductions, promises, state, .. } = &*self.context;
+        let NetworkContext { introductions, promises, .. } = &*self.context;
         let term = promises.last_vote().map_or(0, |vote| vote.leader_id.term);
-        introductions.must_wait(term, self.link.node, || {
-            // A later entry may give the learner a vote.
-            let applied = *state.applied.read().membership.log_id();
-            promises.is_last_membership(applied.as_ref()) && self.size_if_among_many_learners().is_some()
-        })
+        introductions.must_wait(term, self.link.node, || self.size_if_among_many_learners().is_some())
     }
 
     /// Whether the peer needs no heartbeat now.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use longshore_core::Runtime;
 use longshore_core::ids::ReplicaId;
 use longshore_core::machine::{GroupError, GroupStatus, StateMachine};
+use openraft::ServerState;
 
 use super::core::Core;
 use super::group::Group;
@@ -100,7 +101,9 @@ impl Core {
             self.wake("the leadership transfer failed");
         }
 
-        let has_successor = self.with_metrics(|m| m.vote.leader_id.voted_for) != self.replica;
+        // The metrics show a new role at once, but a new vote only when it is on the disk.
+        let has_successor = self
+            .with_metrics(|m| m.state == ServerState::Follower || m.vote.leader_id.voted_for != self.replica);
         if !has_successor {
             tracing::info!(group = %self.group, term, "the leadership transfer failed: campaigning again");
         }

@@ -43,7 +43,7 @@ pub(crate) struct WVote {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct WMembership {
-    /// One set of voters, or two during a joint change.
+    /// One set of voters, or several during a joint change.
     configs: Vec<Vec<ReplicaId>>,
     members: Vec<Member>,
 }

@@ -198,6 +198,26 @@ fn false_suspicion_by_one_node_changes_nothing() {
     });
 }
 
+/// openraft keeps a lease that was given up switched off until the next term.
+#[test]
+fn false_suspicions_at_different_times_do_not_add_up() {
+    virtual_time(async {
+        let fleet = Fleet::of(3, 1, Timings::control()).await;
+        let leader = fleet.leader().unwrap();
+        let term = fleet.group(leader).status().term;
+
+        for suspecting in (1..=3).filter(|&node| node != leader) {
+            fleet.net.partition(&[NodeId(suspecting)], &[NodeId(leader)]);
+            sleep_ms(5000).await;
+            fleet.net.heal();
+            sleep_ms(5000).await;
+        }
+
+        let status = fleet.group(leader).status();
+        assert_eq!((status.role, status.term), (Role::Leader, term));
+    });
+}
+
 #[test]
 fn leader_that_receives_nothing_is_replaced() {
     virtual_time(async {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use longshore_core::NodeId;
+use longshore_core::ids::ReplicaId;
 use longshore_core::machine::GroupError;
 use longshore_raft::consensus::config::Timings;
 
@@ -129,5 +130,28 @@ fn delayed_commit_announcements_save_messages_and_delay_no_read() {
         let (with, without) = (appends(20).await, appends(0).await);
         // Usually 100 and 200. Some entries carry the announcement of the previous one in any case.
         assert!(with <= 110 && without >= 160, "{with} messages with a delay, {without} without");
+    });
+}
+
+/// In a large group, the leader skips most heartbeats to learners, and tells openraft that they were
+/// answered. A fifth voter is added in one step, so its answer can complete a majority at once.
+#[test]
+fn skipped_heartbeat_of_a_new_voter_confirms_no_leader() {
+    virtual_time(async {
+        let mut fleet = Fleet::of(4, 1, Timings::control()).await;
+        for node in 5..=9 {
+            fleet.start(node).await;
+            fleet.group(1).add_learner(member(&fleet, node)).await.unwrap();
+        }
+        sleep_ms(1_500).await;
+        assert_eq!(fleet.leader(), Some(1));
+
+        fleet.net.partition(&[1, 2].map(NodeId), &Vec::from_iter((3..=9).map(NodeId)));
+        let leader = fleet.group(1);
+        let _change = spawn(async move { leader.change_voters((1..=5).map(ReplicaId).collect()).await });
+        eventually("the leader has appended the change", || fleet.group(1).status().voters.len() == 5).await;
+
+        let read = fleet.group(1).read_barrier().await;
+        assert!(read.is_err(), "two of five voters have confirmed the leader");
     });
 }
