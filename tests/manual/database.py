@@ -12,4 +12,5 @@ def check_table_comes_back(reader):
     reader.form_fleet()
     reader.alike = ["ash", "birch", "cedar"]
     reader.write("compose.yaml", pages.block(PAGE, "yaml"))
-    reader.follow(PAGE)
+    seen = "".join(reader.follow(PAGE))
+    assert not pages.internal_words(seen), seen

@@ -1,7 +1,6 @@
 """A new user begins on one host, grows to three, prepares for production, and sees the project survive its host."""
 
 import http.server
-import re
 import threading
 
 import pages
@@ -45,7 +44,13 @@ def check_getting_started(reader):
     _, *outputs = reader.follow(shop.GETTING_STARTED, before={"longshore up": reader.until_settled})
     # Only the log of `init`, and the last lines of `status`, may use words of the internals.
     seen = "".join(output.partition("\nfleet: ")[0] for output in outputs)
-    assert not re.findall(r"\b(?:ring|group|session)s?\b", seen.lower()), seen
+    assert not pages.internal_words(seen), seen
+
+
+def check_readme(reader):
+    # The project stays as Getting started has left it. That page has founded the fleet, and the next lets hosts join.
+    reader.enter("export VERSION=2")
+    reader.follow("README.md#install", left_out=["apt install", "longshore init", "longshore join"])
 
 
 def check_more_hosts(reader):

@@ -103,3 +103,8 @@ def record(command: Command, printed: list[str]) -> None:
     lines = text.splitlines()
     lines[now.number : now.number + len(now.output)] = printed
     file.write_text("\n".join(lines) + "\n")
+
+
+def internal_words(text: str) -> list[str]:
+    """The words in a text that a new user should not need to know."""
+    return re.findall(r"\b(?:ring|group|session)s?\b", text.lower())

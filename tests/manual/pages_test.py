@@ -76,7 +76,7 @@ class ManualTest(unittest.TestCase):
         for page in ("README.md", "docs/first-steps/getting-started.md", "docs/guides/database.md"):
             # The README ends with what the fleet is made of.
             text = (ROOT / page).read_text().split("\n## What the fleet is made of")[0]
-            self.assertEqual(re.findall(r"\b(?:ring|group|session)s?\b", text.lower()), [], page)
+            self.assertEqual(pages.internal_words(text), [], page)
 
 
 class ComparisonTest(unittest.TestCase):
