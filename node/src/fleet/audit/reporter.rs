@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared};
+use futures_util::future::{BoxFuture, Shared, join_all};
 use longshore_core::machine::LogTime;
 use longshore_core::{FormatLevel, GroupId, Instant, Runtime};
 use longshore_model::audit::merge::{REFUSALS_MAX, RepeatedRefusal};
@@ -85,8 +85,8 @@ impl AuditReporter {
     }
 
     /// Records all counts at once, because the process is stopping.
-    pub(crate) async fn finish(&self) {
-        self.record_ended(LogTime(u64::MAX)).await;
+    pub(crate) async fn finish(self: &Arc<Self>) {
+        join_all(self.take_ended(LogTime(u64::MAX)).into_iter().map(|ended| self.record_count(ended))).await;
     }
 
     /// Milliseconds on the clock of the merger.
@@ -153,21 +153,26 @@ impl AuditReporter {
                 }
             };
             Runtime::sleep(pause).await;
-            self.record_ended(self.now()).await;
-        }
-    }
 
-    /// Records the counts whose time is over at `until`.
-    async fn record_ended(&self, until: LogTime) {
-        for ended in self.take_ended(until) {
-            longshore_core::mutant!("forget-repeated-refusals" => continue);
-            let RepeatedRefusal { details, unix_ms, repeats, .. } = ended.clone();
-            if self.log.record(details, unix_ms, repeats).await.is_err() {
-                self.keep(ended);
+            // Each count has its own task, so that a group without a quorum delays no other group.
+            for ended in self.take_ended(self.now()) {
+                let this = Arc::clone(&self);
+                Runtime::run_task("audit count", async move { this.record_count(ended).await });
             }
         }
     }
 
+    /// Records a count whose time is over, or keeps it for another attempt.
+    async fn record_count(self: &Arc<Self>, ended: RepeatedRefusal) {
+        longshore_core::mutant!("forget-repeated-refusals" => return);
+        let RepeatedRefusal { details, unix_ms, repeats, .. } = ended.clone();
+        if self.log.record(details, unix_ms, repeats).await.is_err() {
+            self.keep(ended);
+            self.start_recording(&mut self.counts.lock());
+        }
+    }
+
+    /// Removes the counts whose time is over at `until`, and those that wait for another attempt.
     fn take_ended(&self, until: LogTime) -> Vec<RepeatedRefusal> {
         let mut counts = self.counts.lock();
         let mut ended = std::mem::take(&mut counts.unrecorded);

@@ -13,6 +13,8 @@ struct TestLog {
     events: Arc<Mutex<Vec<(EventKind, u32)>>>,
     /// It cannot be reached.
     is_down: Arc<Mutex<bool>>,
+    /// Events of this kind go to a group without a quorum, and fail only after a minute.
+    stuck_kind: Option<EventKind>,
 }
 
 impl EventLog for TestLog {
@@ -22,7 +24,12 @@ impl EventLog for TestLog {
 
     fn record(&self, details: EventDetails, _: u64, count: u32) -> BoxFuture<'static, Recording> {
         let (events, is_down) = (Arc::clone(&self.events), Arc::clone(&self.is_down));
+        let is_stuck = self.stuck_kind == Some(details.kind);
         async move {
+            if is_stuck {
+                Runtime::sleep(Duration::from_secs(60)).await;
+                return Err(NotRecorded);
+            }
             Runtime::sleep(Duration::from_millis(5)).await;
             if *is_down.lock() {
                 return Err(NotRecorded);
@@ -91,4 +98,17 @@ async fn counts_are_recorded_when_the_node_stops_and_other_events_at_once() {
     reporter.finish().await;
     let (blocked, exec) = (EventKind::BlockedImage, EventKind::Exec);
     assert_eq!(*log.events.lock(), [(blocked, 1), (exec, 1), (exec, 1), (exec, 1), (blocked, 2)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_without_a_quorum_delays_no_count_of_another_group() {
+    let (stuck, other) = (EventKind::BlockedImage, EventKind::PermissionDenied);
+    let log = Arc::new(TestLog { stuck_kind: Some(stuck), ..TestLog::default() });
+    let reporter = AuditReporter::with_log(log.clone());
+    for kind in [stuck, stuck, other, other] {
+        drop(reporter.count(refusal(kind)));
+    }
+
+    Runtime::sleep(Duration::from_secs(11)).await;
+    assert_eq!(*log.events.lock(), [(other, 1), (other, 1)]);
 }
