@@ -133,5 +133,8 @@ impl Timings {
 /// Time limit for one append request. The failure detector finds dead peers, so this only bounds
 /// how long a malfunctioning peer can hold up its pipeline.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for the very first append request to a learner. A node that is joining may not
+/// listen yet. It is never suspected, and no later request reveals the loss.
+pub(crate) const FIRST_APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for one chunk of a snapshot. Installing it may take ten times as long.
 pub(crate) const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(5);

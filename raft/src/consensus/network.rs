@@ -32,7 +32,7 @@ use openraft::raft::{
 use super::acknowledged::Acknowledged;
 use super::ballots::VoteTracker;
 use super::changes::ChangeNotifier;
-use super::config::APPEND_TIMEOUT;
+use super::config::{APPEND_TIMEOUT, FIRST_APPEND_TIMEOUT};
 use super::estimate::TimeReport;
 use super::introductions::Introductions;
 use super::laggards::LaggingFollowers;
@@ -117,7 +117,7 @@ impl Network {
             node,
         };
         let (sessions, context) = (Arc::clone(&self.sessions), Arc::clone(&self.context));
-        Client { link, lane, sessions, acknowledged, context, last_heartbeat: None }
+        Client { link, lane, sessions, acknowledged, context, last_heartbeat: None, has_appended: false }
     }
 }
 
@@ -142,6 +142,8 @@ pub(crate) struct Client {
     acknowledged: Arc<Acknowledged>,
     context: Arc<NetworkContext>,
     last_heartbeat: Option<Instant>,
+    /// Whether a pipeline to the peer was started before.
+    has_appended: bool,
 }
 
 impl Client {
@@ -157,6 +159,11 @@ impl Client {
         let is_learner =
             group.get_node(&self.link.to).is_some() && group.voter_ids().all(|v| v != self.link.to);
         is_learner.then(|| group.nodes().count()).filter(|size| *size > SMALL_FLEET)
+    }
+
+    fn has_vote(&self) -> bool {
+        let applied = self.context.state.applied.read();
+        applied.membership.membership().voter_ids().any(|voter| voter == self.link.to)
     }
 
     /// Whether the peer has to wait for its first message of this term.
@@ -321,12 +328,14 @@ impl NetStreamAppend<Types> for Client {
             let answers: BoxStream<'s, _> = Box::pin(input.map(|rpc| Ok(Ok(rpc.prev_log_id))));
             return Box::pin(async move { Ok(answers) });
         }
+        let is_first = !std::mem::replace(&mut self.has_appended, true);
         let NetworkContext { news, router, state, .. } = &*self.context;
         // openraft sends no further heartbeat to a replica while one is in flight. So a lost
         // heartbeat must time out when the next one is due.
         let timeout = if self.lane == Lane::Heartbeat { option.hard_ttl() } else { APPEND_TIMEOUT };
         let parts = PipelineParts {
             timeout,
+            first_timeout: (is_first && !self.has_vote()).then(|| timeout.min(FIRST_APPEND_TIMEOUT)),
             link: self.link.clone(),
             lane: self.lane,
             session: self.sessions.fetch_add(1, Ordering::Relaxed),

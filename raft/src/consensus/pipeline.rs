@@ -103,6 +103,8 @@ pub(super) struct PipelineParts {
     pub(super) lane: Lane,
     /// Time limit for each request.
     pub(super) timeout: Duration,
+    /// Replaces `timeout` for the first request.
+    pub(super) first_timeout: Option<Duration>,
     pub(super) session: u64,
     pub(super) gate: Gate,
     pub(super) pauses: SparePauses,
@@ -323,7 +325,8 @@ where
         self.parts.pauses.on_announced(rpc.leader_commit.map_or(0, |commit| commit.index));
         let end = rpc.entries.last().map(|e| e.log_id).or(rpc.prev_log_id);
         let body = GroupBody::Append(Append::new(self.parts.session, rpc));
-        let reply = self.parts.link.ask(self.parts.lane, body, self.parts.timeout);
+        let timeout = self.parts.first_timeout.take().unwrap_or(self.parts.timeout);
+        let reply = self.parts.link.ask(self.parts.lane, body, timeout);
         let bytes = rpc.entries.iter().map(weight).sum();
         self.in_flight_bytes += bytes;
         self.sent = end;

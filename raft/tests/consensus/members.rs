@@ -130,3 +130,23 @@ fn removed_replica_does_not_disturb_the_group() {
         fleet.group(leader).propose("undisturbed".into()).await.unwrap();
     });
 }
+
+/// A node that joins is added as a learner before it listens, and is never suspected.
+#[test]
+fn learner_catches_up_soon_although_its_first_append_is_lost() {
+    virtual_time(async {
+        let mut fleet = Fleet::of(3, 1, Timings::control()).await;
+        fleet.start(4).await;
+        sleep_ms(1_000).await;
+
+        fleet.net.partition(&[1, 2, 3].map(NodeId), &[NodeId(4)]);
+        let (leader, learner) = (fleet.group(1), member(&fleet, 4));
+        let _added = spawn(async move { leader.add_learner(learner).await });
+        sleep_ms(50).await;
+        fleet.net.heal();
+
+        let start = now();
+        fleet.wait_for_all(|status| status.learners.len() == 1).await;
+        assert!(ms_since(start) <= 3_000, "{} ms", ms_since(start));
+    });
+}
