@@ -180,6 +180,8 @@ impl Repository {
 }
 
 impl Automation {
+    /// Applies a user's request, or a result of the leader's work. Refuses a result as outdated if
+    /// the state from which that work began has changed.
     pub(super) fn change(&mut self, change: AutomationChange) -> Result<(), ProjectError> {
         if !fits_in(&change, CHANGE_BYTES_MAX) {
             return Err(invalid("the settings of automatic deploys can have 64 KiB at most"));
@@ -201,11 +203,13 @@ impl Automation {
             }
             AutomationChange::Order(order) => self.place_order(order),
             AutomationChange::Looked { stamp, state, is_final } => {
+                // `stamp` counts the changes that make a look at the repository outdated.
                 if stamp != self.stamp {
                     return Err(ProjectError::Outdated);
                 }
                 let git = self.git.as_mut().ok_or(ProjectError::Outdated)?;
                 git.state = state;
+                // Otherwise a deploy follows, and the user who has asked waits for that too.
                 if is_final {
                     git.is_asked = false;
                 }
@@ -213,6 +217,7 @@ impl Automation {
             }
             AutomationChange::Checked { tags, order, failure } => self.note_check(tags, order, failure)?,
             AutomationChange::GiveUp { order, why } => {
+                // The count of orders is also the number of the open one.
                 if order != self.orders || self.order.is_none() {
                     return Err(ProjectError::Outdated);
                 }
@@ -223,6 +228,7 @@ impl Automation {
         Ok(())
     }
 
+    /// Lets the project deploy the commits of this repository, beginning at once with the newest.
     fn follow(&mut self, repository: Repository, by: Principal) {
         // The ssh server's keys stay trusted for as long as the URL is the same.
         let state = match self.git.take() {
@@ -235,7 +241,8 @@ impl Automation {
         self.ask_for_a_look();
     }
 
-    /// Takes the result of a scheduled look at the tags of images.
+    /// Takes the result of a scheduled look at the tags of images. `order`: the update that the
+    /// look has found to be due. `failure`: why it has changed nothing.
     fn note_check(
         &mut self,
         tags: BTreeMap<String, TagWatch>,
@@ -279,7 +286,8 @@ impl Automation {
         self.update_failure = None;
     }
 
-    /// Watches the tags of those `services` that have scheduled updates. A new watch begins now.
+    /// Watches the image tags of those `services` that have scheduled updates, and of no others.
+    /// The schedule of a new watch counts from `unix_ms`.
     fn watch_tags_of(&mut self, services: &[Service], unix_ms: u64) {
         let mut known = std::mem::take(&mut self.tags);
         for service in services {
@@ -301,7 +309,8 @@ impl Automation {
 }
 
 impl Project {
-    /// Why automatic deploys wait. `runs`: those of the project.
+    /// Why automatic deploys wait, as a sentence for the user. `None`: they may run. `runs`: those
+    /// of the project.
     pub fn automation_waits(&self, runs: &[&Kept]) -> Option<String> {
         let name = &self.name;
         if let Some(revision) = self.daily.automation.paused_by {
@@ -316,7 +325,8 @@ impl Project {
         Some(format!("{} is stopped; run `longshore deploy start {name}`", stopped.name))
     }
 
-    /// Why automatic deploys wait for a user. A project that is wholly stopped needs none.
+    /// Like [`Self::automation_waits`], but only if a user should act: `None` during a deploy, and
+    /// for a project that is wholly stopped.
     pub fn automation_waits_for_a_user(&self, runs: &[&Kept]) -> Option<String> {
         let keeps_running = |service: &&Service| !service.is_on_demand() && !self.is_job(&service.name);
         let is_in_use = self
@@ -327,7 +337,8 @@ impl Project {
         if is_in_use && !self.phase.is_rolling() { self.automation_waits(runs) } else { None }
     }
 
-    /// Whether the state still holds from which an automatic deploy was prepared.
+    /// Whether a deploy with this cause may still begin. An automatic one may only if the state
+    /// from which it was prepared has not changed; all others always may.
     pub(super) fn allows(&self, cause: &Cause, runs: &[&Kept]) -> bool {
         let automation = &self.daily.automation;
         match cause {
@@ -344,11 +355,12 @@ impl Project {
         }
     }
 
-    /// Updates the automation for the deploy that has just begun.
+    /// Updates the state of automatic deploys for the deploy that has just begun. A deploy by hand
+    /// pauses them if they would undo it.
     pub(super) fn note_cause(&mut self, provenance: &Provenance) {
         let daily = &mut *self.daily;
         let automation = &mut daily.automation;
-        // Any deploy ends the open order: it carries it out, or overtakes it.
+        // Any deploy ends the open order for newer images: it carries it out, or overtakes it.
         let order = automation.order.take();
         automation.watch_tags_of(&self.services, self.unix_ms);
         let has_scheduled_updates = !automation.tags.is_empty();
@@ -363,6 +375,7 @@ impl Project {
                 return;
             }
             (Cause::Git { .. }, Some(git)) => {
+                // Planted bug: the commit is not noted, so the next look deploys it again.
                 longshore_core::mutant!("repeat-a-commit" => if git.state.commit.is_some() { return });
                 git.state.commit.clone_from(&provenance.commit);
                 git.state.refusal = None;

@@ -26,6 +26,7 @@ pub(super) fn fits_in(value: &impl bincode::Encode, bytes_max: usize) -> bool {
     codec::encode(value).is_ok_and(|bytes| bytes.len() <= bytes_max)
 }
 
+/// Checks the number and size of a deploy's services, and then each of them.
 fn check_services(project: &SessionId, services: &[Service]) -> Result<(), ProjectError> {
     if services.is_empty() || services.len() > SERVICES_MAX {
         return Err(invalid("a project has 1 to 100 services"));

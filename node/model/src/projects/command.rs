@@ -240,6 +240,7 @@ fn is_of_0_17(service: &Service) -> bool {
 }
 
 impl Step {
+    /// The lowest format level that includes this step.
     fn level(&self) -> FormatLevel {
         match self {
             Self::Move(_)
@@ -326,14 +327,16 @@ impl ProjectInfo {
     }
 }
 
-/// The run of a service that gets its new containers: the newest one of the wanted version. Between
-/// deploys another version will do, since a restore may have brought back an older one.
+/// The run that gets a service's new containers: the newest one of the wanted version. Between
+/// deploys another version will do, since a restore may have brought back an older one. `None`: the
+/// service needs a new run.
 pub(super) fn current_run<'a>(
     project: &Project,
     service: &Service,
     runs: impl Iterator<Item = &'a Kept>,
 ) -> Option<&'a Kept> {
     let has_wanted_version = |run: &Kept| run.service_version() == Some(service.version());
+    // A shelved run has no container, and only holds the volumes until it is replaced.
     let own_runs = runs.filter(|run| run.is_of(&service.name) && !run.is_shelved());
     let best = own_runs.max_by_key(|run| (has_wanted_version(run), run.run))?;
     if project.phase.is_rolling() && !has_wanted_version(best) {
@@ -342,8 +345,10 @@ pub(super) fn current_run<'a>(
     Some(best)
 }
 
-/// The node of the runs with volumes. A job of the session may have moved them.
+/// The node of the containers with volumes, which a data job may have moved. `None`: no such
+/// container has a node.
 pub(super) fn node_of_volumes<'a>(runs: impl Iterator<Item = &'a Kept>) -> Option<NodeId> {
+    // Planted bug: nothing notices that the volumes are on another node than the project.
     longshore_core::mutant!("move-a-project-without-its-data" => return None);
     let copies = runs.filter(|run| run.uses_volumes()).flat_map(|run| run.wanted());
     copies.map(|(_, copy)| copy).find(|copy| copy.is_placed()).map(|copy| copy.node)

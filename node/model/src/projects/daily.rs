@@ -96,6 +96,7 @@ impl Project {
             return false;
         }
 
+        // Nor has a user stopped a run that has made way for a hook, or has done its work.
         let mut own = runs.into_iter().filter(|run| run.is_of(&service.name) && !run.is_shelved()).peekable();
         own.peek().is_some() && own.all(|run| run.stopped && !self.is_done(run))
     }
@@ -116,7 +117,8 @@ impl Project {
         names
     }
 
-    /// The hook of `pre_start` that must pass next, from 0.
+    /// The index of the `pre_start` hook that must pass next. `None`: the service's version has no
+    /// hook left to run.
     pub fn owed_hook(&self, service: &Service) -> Option<u32> {
         let next = self.daily.hooks.get(&service.version())?.passed;
         ((next as usize) < service.routine.pre_start.len()).then_some(next)
@@ -135,6 +137,7 @@ impl Project {
         for service in &self.services {
             let Some(progress) = self.daily.hooks.get_mut(&service.version()) else { continue };
             let hook_count = service.routine.pre_start.len() as u32;
+            // These hooks have yet to pass. `UNDONE` is above any count, so it is not skipped.
             if progress.passed < hook_count {
                 continue;
             }
@@ -143,7 +146,8 @@ impl Project {
         }
     }
 
-    /// Returns the number of the new one-off container for `Run`, and otherwise the revision.
+    /// Applies a change that is no deploy. Returns the number of the new one-off container for
+    /// `Run`, and otherwise the revision.
     pub(super) fn change_daily(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -179,6 +183,7 @@ impl Project {
     /// Stops the runs of the service `name`, except those that have done their work.
     pub(super) fn stop(&mut self, around: &mut Surroundings<'_>, name: &str) {
         let own_runs = Vec::from_iter(around.operations.of_project(&self.name).filter(|run| run.is_of(name)));
+        // `stopping` holds the request to stop only as long as no run can remember it.
         if self.service(name).is_some_and(|service| self.can_forget_stop(service, &own_runs)) {
             self.daily.stopping.remove(name);
         }
@@ -197,15 +202,15 @@ impl Project {
         !self.phase.is_rolling() && !service.is_on_demand() && (needs_no_container || !own_runs.is_empty())
     }
 
-    /// Starts these services, and all that they need.
+    /// Starts these stopped services, and all that they depend on.
     fn start(&mut self, around: &mut Surroundings<'_>, names: BTreeSet<String>) -> Result<(), ProjectError> {
         let names = self.with_needs(names);
         let mut current_runs: Vec<OperationId> = Vec::new();
         let mut outdated_copies: Vec<CopyId> = Vec::new();
         for service in self.services.iter().filter(|service| names.contains(&service.name)) {
             for run in around.operations.of_project(&self.name).filter(|run| self.can_start(service, run)) {
-                // A deploy has left the old version while it was stopped. The planner adds the new
-                // one.
+                // A deploy has changed the service while it was stopped, so this run has the old
+                // version. Once it is released, the planner adds the new one.
                 if run.stopped && run.service_version() != Some(service.version()) {
                     outdated_copies.extend(run.wanted_ids());
                 } else {
@@ -213,7 +218,7 @@ impl Project {
                 }
             }
         }
-        if !outdated_copies.is_empty() && around.has_job(&self.name) {
+        if !outdated_copies.is_empty() && around.has_active_data_job(&self.name) {
             return Err(ProjectError::Busy);
         }
 
@@ -245,9 +250,11 @@ impl Project {
         self.daily.stopping = new.iter().filter(stays_stopped).map(|service| service.name.clone()).collect();
     }
 
-    /// Decides which `pre_start` hooks a deploy must run. Call it before the record gets the
-    /// services `new`.
+    /// Decides which `pre_start` hooks a deploy must run. In [`Daily::hooks`], a version with a
+    /// default entry runs all its hooks, and one without an entry runs none. Call it before the
+    /// record gets the services `new`.
     pub(super) fn owe_hooks(&mut self, new: &[Service], cause: &Cause, abandons_data: bool) {
+        // Planted bug: a restart runs the hooks again.
         longshore_core::mutant!("migrate-at-a-restart" => if *cause == Cause::Restart {
             return self.owe_hooks(new, &Cause::File, abandons_data);
         });
@@ -272,6 +279,7 @@ impl Project {
                         hooks.insert(version, progress);
                     }
                 }
+                // Same version, same data: nothing more is to run.
                 _ if old_version == Some(version) && !abandons_data => {}
                 _ => {
                     hooks.entry(version).or_default();
@@ -285,7 +293,7 @@ impl Project {
     fn hooks_to_remember(&self, new: &[Service]) -> BTreeMap<u64, HookProgress> {
         let mut hooks = self.daily.hooks.clone();
         hooks.retain(|version, progress| {
-            // The last deploy may be repeated if it has failed.
+            // A user may repeat a deploy that has failed. Its hooks that passed must not run again.
             let is_of_failed_deploy = self.phase != Phase::Deployed && progress.at >= self.began;
             is_of_failed_deploy || self.all_services().chain(new).any(|service| service.version() == *version)
         });

@@ -23,7 +23,8 @@ pub(super) fn usable_addresses() -> impl Iterator<Item = u16> {
 }
 
 impl Projects {
-    /// Works on a copy of the record, and stores it only if the deploy is accepted.
+    /// Checks a deploy, makes its services the project's goal, and returns the revision. Works on a
+    /// copy of the record, and stores it only if the deploy is accepted.
     pub(super) fn deploy(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -34,7 +35,8 @@ impl Projects {
         let mut project = self.draft_of(name);
         let provenance = new.provenance.take().unwrap_or_default();
         let runs = Vec::from_iter(around.operations.of_project(name));
-        if project.revision != new.after || !project.allows(&provenance.cause, &runs) {
+        let is_for_this_revision = project.revision == new.after;
+        if !is_for_this_revision || !project.allows(&provenance.cause, &runs) {
             return Err(ProjectError::Outdated);
         }
 
@@ -50,6 +52,7 @@ impl Projects {
 
         // The standby must fetch the new images and files.
         project.mark_standby_unready();
+        // A project with data stays on the host of that data, whatever host the deploy asks for.
         if project.pins().is_empty() {
             project.home = new.home.or(project.home);
         }
@@ -62,7 +65,8 @@ impl Projects {
         Ok(revision)
     }
 
-    /// Makes `services` the goal, and puts the containers that stay on trial.
+    /// Makes `services` the goal, and puts the containers that stay on trial: they must pass the
+    /// health gate too.
     fn begin_deploy(
         &mut self,
         project: &mut Project,
@@ -107,6 +111,7 @@ impl Projects {
 
         project.begin(Phase::Deploying, services, around.occasion);
 
+        // A rollback does not repeat the work that was done in the deploy to which it returns.
         if let Cause::Rollback { to } = provenance.cause
             && let Some(release) = project.deploy_entry(to).and_then(|entry| releases.get(&entry.content))
         {
@@ -206,8 +211,9 @@ impl Project {
         self.forget_startup_failures();
     }
 
-    /// Gives the services of a deploy their stores and their present number of replicas. A host may
-    /// have reported a write since the deploy was prepared.
+    /// Gives the services of a deploy their stores (anonymous volumes and folders with data) and
+    /// their present number of replicas. A host may have reported a write since the deploy was
+    /// prepared.
     fn add_stores_and_scaling(&mut self, around: &Surroundings<'_>, services: &mut [Service]) {
         self.stores.declare(services, around.sessions.get(&self.name));
         for service in services.iter_mut() {
@@ -222,7 +228,7 @@ impl Project {
     fn prepare_for(&mut self, around: &mut Surroundings<'_>, new: &Deployment) -> Result<(), ProjectError> {
         let is_first_deploy = self.revision == 0;
         if new.abandons_data || is_first_deploy {
-            self.begin_anew(around);
+            self.stop_expecting_old_volumes(around);
         }
         if let Some(patience) = *new.patience {
             self.continuity.patience = patience;
@@ -238,6 +244,7 @@ impl Project {
 
     /// Records where the data of a deploy is, and which paths its services need on a host.
     fn locate_data(&mut self, around: &mut Surroundings<'_>, new: &mut Deployment) {
+        // The deploy replaces the containers that Compose runs on `node`.
         if let Some(node) = *new.take_over {
             self.stores.take_over = Some(node);
             // A failure then rolls back to no services at all, and Compose's containers can return.
@@ -245,6 +252,7 @@ impl Project {
         }
 
         self.share_stores(around.operations, around.sessions.get(&self.name));
+        // A place on record counts for more than a volume of that name that the deploy has found.
         for (pin, node) in new.found.drain(..) {
             self.data.entry(pin).or_insert(node);
         }
@@ -258,8 +266,8 @@ impl Project {
         }
     }
 
-    /// Notes who deploys. A deploy by another user replaces no container, but that user's limits
-    /// apply to the containers that are created from now on.
+    /// Makes the user of the first deploy the project's owner, and gives the existing runs the
+    /// limits of this deploy's user. That replaces no container, but applies to all later ones.
     fn note_deployer(&mut self, services: &[Service], operations: &mut Operations) {
         if self.revision == 0 {
             let owner = services.iter().find_map(|service| service.container.owner());
@@ -274,14 +282,15 @@ impl Project {
         }
     }
 
-    /// From now on, hosts do not report the volumes from before as missing.
-    pub(super) fn begin_anew(&mut self, around: &Surroundings<'_>) {
+    /// Lets the project begin without its earlier volumes: hosts do not report those as missing.
+    pub(super) fn stop_expecting_old_volumes(&mut self, around: &Surroundings<'_>) {
         if around.level >= FormatLevel::V0_16 {
             self.continuity.begun = around.occasion.now;
         }
     }
 
-    /// A deploy has succeeded only if the containers that it does not replace are healthy too.
+    /// Makes the containers that a deploy does not replace pass the health gate too, so that the
+    /// deploy succeeds only if they are healthy. Skips the services that it does not include.
     fn put_unchanged_on_trial(&mut self, operations: &Operations) {
         self.trials.retain(|_, trial| trial.kind != TrialKind::Unchanged);
 
@@ -297,14 +306,15 @@ impl Project {
         }
 
         for copy in unchanged {
+            // A container that is on trial for another reason keeps that trial.
             self.trials.entry(copy).or_insert(Trial::visible(TrialKind::Unchanged));
         }
     }
 
-    /// Lets the project start without its data: releases the containers with volumes, and the
-    /// completed jobs, whose work was in that data.
+    /// Lets the project start without its data: gives up the containers with volumes, and those
+    /// that have completed, since their work was in that data.
     fn abandon_data(&mut self, around: &mut Surroundings<'_>) -> Result<(), ProjectError> {
-        if around.has_job(&self.name) {
+        if around.has_active_data_job(&self.name) {
             return Err(ProjectError::Busy);
         }
 

@@ -22,7 +22,8 @@ impl Service {
     /// The survey's keys for its external networks. A global service has none: it means each host's
     /// own networks.
     pub(super) fn network_keys(&self) -> BTreeSet<String> {
-        if self.copies == Copies::Global || !self.needs_image() {
+        let may_run = self.needs_image();
+        if self.copies == Copies::Global || !may_run {
             return BTreeSet::new();
         }
         let networks = self.setup().networks.iter().map(|attachment| &attachment.network);
@@ -32,7 +33,8 @@ impl Service {
 }
 
 impl Project {
-    /// The networks that somebody has created by hand on the project's host, by their keys.
+    /// The external networks that somebody has created by hand on the project's host, by their keys
+    /// in the survey. If the project has no host yet, any host that has answered counts.
     pub(super) fn needed_networks(&self, answers: &PathAnswers) -> BTreeMap<String, PathContent> {
         let hosts = match self.intended_home() {
             Some(home) => vec![home],

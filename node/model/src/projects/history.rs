@@ -98,7 +98,7 @@ fn hash(value: &impl Encode) -> u64 {
 fn hash_of_service(service: &Service) -> u64 {
     let archives = service.setup().data.sources.iter().filter_map(|source| source.archive.as_ref());
     let files = Vec::from_iter(archives.map(|archive| archive.digest));
-    // Without a policy this adds no bytes, so the hashes of earlier releases stay the same.
+    // Without a policy this adds no bytes, so the hashes from older Longshore releases hold.
     let policy: Added<_, 9> = service.elasticity.policy.into();
     let settings = (
         service.declared_copies(),
@@ -124,10 +124,12 @@ fn changed_names(old: &[Service], new: &[Service]) -> Vec<String> {
     changed.take(CHANGED_MAX).cloned().collect()
 }
 
-/// A hash of what a rollback brings back. A restart, or a new value of a fleet's secret, keeps it.
+/// A hash of the services that is equal for deploys between which a rollback would change nothing.
+/// A restart, or a new value of a fleet's secret, does not change it.
 pub fn content_of(services: &[Service]) -> u64 {
     let mut plain = services.to_vec();
     for setup in plain.iter_mut().filter_map(|service| service.container.service.as_deref_mut()) {
+        // A restart sets this to get new containers.
         setup.compose.recreated = 0;
         for secret in setup.secrets.iter_mut().filter(|secret| secret.is_external) {
             secret.sealed.clear();
@@ -137,8 +139,9 @@ pub fn content_of(services: &[Service]) -> u64 {
     hash(&hashes_by_name(&plain))
 }
 
-/// Keeps the release of the newest deploy, and as many older ones as fit. An entry of `earlier`
-/// whose release is dropped, or now belongs to a later entry, loses its archives.
+/// Keeps the release (the services) of the newest good deploy under the hash `content`, and as many
+/// older ones as fit. An entry of `earlier` whose release is dropped, or belongs to a later entry,
+/// loses its archives: the files that hosts keep for a rollback to it.
 fn keep_release(releases: &mut Releases, content: u64, newest: Release, earlier: &mut [DeployEntry]) {
     let bytes_of = |release: &Release| codec::encode(release).map_or(0, |bytes| bytes.len());
     let mut older = std::mem::take(releases);
@@ -148,6 +151,7 @@ fn keep_release(releases: &mut Releases, content: u64, newest: Release, earlier:
     releases.insert(content, newest);
 
     for entry in earlier.iter_mut().rev().filter(|entry| entry.archives.is_some()) {
+        // A later entry with the same services has taken the release already.
         let Some(release) = older.remove(&entry.content) else {
             entry.archives = None;
             continue;
@@ -173,13 +177,15 @@ impl Project {
 
     /// Whether a deploy was good, and its services are kept.
     pub fn can_return_to(&self, entry: &DeployEntry) -> bool {
+        // Of the deploys with equal services, the last good one has archives while those are kept.
         let mut deploys = self.daily.deploys.iter();
         let is_kept = deploys.any(|other| other.content == entry.content && other.archives.is_some());
         is_kept && entry.ended == Some(Phase::Deployed)
     }
 
-    /// The last good deploy that differs from what should run. After a restore it is one before
-    /// the restored one: a rollback runs no migration, so it must not go forward.
+    /// The default target of a rollback: the last good deploy that differs from what should run.
+    /// After a restore it must be older than the deploy whose services were restored: a rollback
+    /// runs no migration, so it must not go forward.
     pub fn deploy_before(&self) -> Option<&DeployEntry> {
         let present = content_of(&self.services);
         let mut earlier = &self.daily.deploys[..];
@@ -220,7 +226,8 @@ impl Project {
 
         let deploys = &mut self.daily.deploys;
         if deploys.len() >= ENTRIES_MAX {
-            // The entries with archives stand for the kept releases, so they go last.
+            // An entry with archives is one that a rollback can return to, so those are dropped
+            // last.
             let oldest = deploys.iter().position(|entry| entry.archives.is_none()).unwrap_or_default();
             deploys.remove(oldest);
         }
@@ -260,6 +267,7 @@ impl Project {
             return;
         }
 
+        // Hosts keep these files and build contexts for a rollback to this deploy.
         let archives = self.services.iter().flat_map(|service| service.setup().archives());
         entry.archives = Some(archives.map(|archive| archive.digest).collect());
 
@@ -272,8 +280,8 @@ impl Project {
         keep_release(releases, entry.content, release, earlier);
     }
 
-    /// Marks the services as done that were done in `release`. A rollback must not run an old
-    /// migration on new data.
+    /// Marks the services as done that were done in `release`, the deploy to which a rollback
+    /// returns. A rollback must not run an old migration on new data.
     pub(super) fn count_as_completed(&mut self, release: &Release) {
         let done = self.services.iter().filter(|service| release.completed.contains(&service.name));
         let mut versions: Vec<u64> = done.map(Service::version).collect();

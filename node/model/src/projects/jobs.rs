@@ -32,8 +32,10 @@ impl Project {
         self.is_job(&service.name) || !is_server
     }
 
-    /// Whether the version that should run has done its work, although none of `runs` has it.
+    /// Whether the version that should run has done its work, and no run of it is left among
+    /// `runs`.
     pub fn has_completed<'a>(&self, service: &Service, runs: impl Iterator<Item = &'a Kept>) -> bool {
+        // Planted bug: a service that has completed runs again once its container is gone.
         longshore_core::mutant!("forget-completed-jobs" => return false);
         self.completed.contains(&service.version())
             && self.can_complete(service)
@@ -47,8 +49,8 @@ impl Project {
         copy.state == CopyState::Completed || (run.stopped && is_on_record)
     }
 
-    /// Updates [`Self::completed`] from the runs. Must precede every change that can remove or
-    /// replace runs.
+    /// Updates [`Self::completed`], the versions whose containers have all exited with code 0, from
+    /// the runs. Must precede every change that can remove or replace runs.
     pub(super) fn note_completed(&mut self, operations: &Operations) {
         if self.phase == Phase::Removed {
             return;
@@ -82,8 +84,8 @@ impl Project {
         completed.retain(|version| services.iter().any(|service| service.version() == *version));
     }
 
-    /// Marks the containers that have ended before a deploy. The deploy starts those again, and
-    /// none that ends later.
+    /// At the start of a deploy, marks the containers that have ended without doing their work. The
+    /// deploy starts those again, and none that ends later.
     pub(super) fn review_copies(&mut self, operations: &mut Operations) {
         let mut ended: Vec<CopyId> = Vec::new();
         let mut undone_versions: Vec<u64> = Vec::new();
@@ -91,7 +93,8 @@ impl Project {
             if let Some(run) = current_run(self, service, operations.of_project(&self.name)) {
                 ended.extend(self.copies_to_start_again(service, run));
             } else if operations.of_project(&self.name).any(|run| run.stopped && run.is_of(&service.name)) {
-                // A restore has brought back an earlier job, and the data from before this version.
+                // Only a stopped run of another version is left: a restore has brought it back with
+                // older data, which lacks the work of this version.
                 undone_versions.push(service.version());
             }
         }
@@ -116,8 +119,8 @@ impl Project {
         run.wanted().filter(|(_, copy)| is_due(copy)).map(|(index, _)| run.id_of_copy(index)).collect()
     }
 
-    /// Lets all jobs run again, since the project starts without its data. Returns their completed
-    /// copies, which the caller must release.
+    /// Lets all services that have completed run again, since the project starts without its data.
+    /// Returns their containers, which the caller must release.
     pub(super) fn forget_jobs(&mut self, operations: &Operations) -> Vec<CopyId> {
         self.completed.clear();
 

@@ -103,8 +103,10 @@ impl Service {
         by_network
     }
 
-    /// The names that it has on all its networks: its `hostname`, and those of single containers.
+    /// The names that the service has on all its networks: its `hostname`, and the numbered names
+    /// of its containers.
     fn container_names(&self, all: &[Self]) -> Vec<String> {
+        // Containers get numbered names only if they are few, and all on one host.
         let count = match self.copies {
             Copies::Replicas(count @ ..=NUMBERED_MAX) if count == 1 || !self.is_spread(all) => count,
             _ => 0,
@@ -131,6 +133,7 @@ impl Project {
         self.services.iter().all(|service| service.stays_home.is_none())
     }
 
+    /// What keeps the project on its host.
     fn hold(&self) -> Hold {
         let is_constrained = |service: &Service| {
             service.places != PlacementConstraints::default() && !service.is_spread(&self.services)
@@ -172,7 +175,7 @@ impl Project {
 }
 
 /// The order in which companions become the guide: the least is the best. Their data can be on
-/// several hosts. Then a living host comes first, and the host of the ranking project next.
+/// several hosts. Then a living host comes first, and next the host of the project that compares.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct GuideRank {
     hold: Hold,
@@ -192,9 +195,12 @@ impl Neighbour {
             .collect()
     }
 
-    /// The project `name`, from the sites in its routes. `None`: no network ties it to a host.
+    /// The project `name` as a neighbour, from the [`Site`] of each of its services. `None`: no
+    /// network ties it to a host.
     pub(super) fn of<'a>(name: &str, sites: impl Iterator<Item = &'a Site>) -> Option<Self> {
+        // The site of a global service has no home, and ties the project to nothing.
         let sites: Vec<&Site> = sites.filter(|site| site.home.is_some() && !site.names.is_empty()).collect();
+        // Hold, home and standby are the project's, so any site will do.
         let first = sites.first()?;
         Some(Self {
             name: name.to_owned(),
@@ -224,8 +230,8 @@ impl Neighbour {
         }
     }
 
-    /// The companion whose host this project follows. `None`: it chooses its host itself. All
-    /// companions rank each other alike, so no two follow each other.
+    /// The companion (a project that shares a network) whose host this project follows. `None`: it
+    /// chooses its host itself. All companions rank each other alike, so no two follow each other.
     pub fn guide<'a>(&self, all: &'a [Self], is_lost: impl Fn(NodeId) -> bool) -> Option<&'a Self> {
         let rank = |project: &Self| {
             let has_data = project.hold == Hold::Data;
@@ -238,18 +244,20 @@ impl Neighbour {
         };
 
         let best = self.companions(all).into_iter().min_by_key(|companion| rank(companion))?;
+        // The lesser rank is the better one. A project without a host follows in any case.
         let follows = self.home.is_none() || rank(best) < rank(self);
         follows.then_some(best)
     }
 
-    /// Sorts the hosts to which this project's data could move, if companions have data too. Their
-    /// hosts come first, and the rest in an order that is the same for each companion.
+    /// Sorts the hosts to which this project's data could move, if its companions (the projects
+    /// that share a network) have data too. Their hosts come first, and the rest in an order that
+    /// is the same for each companion.
     pub fn rank_hosts(&self, all: &[Self], hosts: &mut [NodeId]) {
         let mut with_data = self.companions(all);
         with_data.retain(|companion| companion.hold == Hold::Data);
         let Some(first_companion) = with_data.iter().map(|companion| &companion.name).min() else { return };
 
-        // Each of these projects finds the same first name, and so draws the same lots.
+        // Each of these projects finds the same first name, and so the same pseudo-random order.
         let seed = first_companion.min(&self.name);
         let lacks_companions =
             |node: &NodeId| with_data.iter().all(|companion| companion.home != Some(*node));

@@ -250,8 +250,8 @@ impl OneOffs {
         })
     }
 
-    /// Drops the oldest results of a service beyond [`RESULTS_MAX`]. That of its last real run
-    /// stays, however many times were skipped since.
+    /// Drops the oldest results of a service beyond [`RESULTS_MAX`]. The result of its last
+    /// launched container stays, however many times were skipped or missed since.
     fn trim(&mut self, service: &str) {
         let is_result = |one_off: &OneOff| one_off.service == service && one_off.end.is_some();
         let last_run = self.all.iter().rfind(|one_off| is_result(one_off) && one_off.launch.is_some());
@@ -266,7 +266,8 @@ impl OneOffs {
         });
     }
 
-    /// Accounts for due times of a job: one entry for all that were missed, and one for the run.
+    /// Records the times of a job's schedule that have come: one entry for all that were missed,
+    /// and one for the last time if the job runs for it.
     fn take_due(&mut self, job: &str, times: DueTimes, unix_ms: u64) -> Result<(), ProjectError> {
         // No time is taken twice, even if two leaders propose it.
         let last_due = self.last_due.get_mut(job).ok_or(ProjectError::Outdated)?;
@@ -275,8 +276,10 @@ impl OneOffs {
         }
         *last_due = times.last_ms.max(times.first_ms);
 
+        // If the job runs, it does so for one of the times.
         let missed = times.count.saturating_sub(times.runs.into());
         if missed > 0 {
+            // Planted bug: these times leave no entry, and the job does not run for them.
             longshore_core::mutant!("forget-missed-times" => return Ok(()));
             self.add(job, Trigger::Due(times.first_ms)).end = Some((Outcome::Missed(missed), unix_ms));
         }
@@ -319,7 +322,8 @@ fn strip_for_one_run(spec: &mut ContainerSpec) {
 }
 
 impl Service {
-    /// Its container for one run: without ports, names, health check, hooks and restarts.
+    /// The service's container as a one-off container with these `overrides`. It has no ports,
+    /// network aliases, health check, hooks or restarts.
     pub fn one_off(&self, overrides: &Overrides) -> ContainerSpec {
         let mut spec = self.container.clone();
         let given = overrides.clone();
@@ -369,8 +373,9 @@ impl Service {
 }
 
 impl Project {
-    /// The job that gets a new *anchor* when this one-off run ends: a stopped run with the job's
-    /// volumes, through which recovery points, moves and failovers include them.
+    /// The job that needs an *anchor* once the one-off run `ended` is gone: a stopped run with the
+    /// job's volumes, through which recovery points, moves and failovers include them. `None`: no
+    /// new anchor is needed. `runs`: those of the project.
     pub(super) fn needs_anchor<'a>(
         &self,
         ended: &Kept,
@@ -388,7 +393,8 @@ impl Project {
         if has_used_volumes && !has_anchor { Some(job) } else { None }
     }
 
-    /// Fits schedules and results to a change of the services. `old`: the services before it.
+    /// Fits the schedules of jobs, and the results of one-off containers, to a change of the
+    /// services. `old`: the services before it.
     pub(super) fn note_jobs(&mut self, old: &[Service], unix_ms: u64) {
         let one_offs = &mut self.daily.one_offs;
         let mut known = std::mem::take(&mut one_offs.last_due);
@@ -408,6 +414,8 @@ impl Project {
 
         // Results go with their service. An unfinished container stays until its end is noted.
         let exists = |name: &String| self.services.iter().any(|service| service.name == *name);
+        // Results are dropped with their service. An unfinished container stays until its end is
+        // noted.
         one_offs.failed.retain(|job, _| one_offs.last_due.contains_key(job));
         one_offs.all.retain(|one_off| one_off.end.is_none() || exists(&one_off.service));
     }
@@ -438,6 +446,8 @@ impl Project {
         Ok(added.number)
     }
 
+    /// Applies one step that the leader has planned for a scheduled job, a `pre_start` hook or
+    /// `run`.
     pub(super) fn take_one_off_step(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -461,13 +471,16 @@ impl Project {
     }
 
     /// Removes a service's container, so that a hook can use its data. If it is the only container
-    /// of a run with volumes, an anchor takes the run's place.
+    /// of a run with volumes, an anchor takes the run's place: a stopped run without a container,
+    /// which keeps the volumes in recovery points, moves and failovers.
     fn shelve(&mut self, around: &mut Surroundings<'_>, copy: CopyId) -> Result<(), ProjectError> {
+        // The run ends with its last container, so it is cloned before the release.
         let run = around.operations.kept_run(copy.run).filter(|run| run.session == self.name).cloned();
         self.release(around, copy)?;
         if let Some(mut run) = run.filter(|run| run.copies.len() == 1 && run.uses_volumes())
             && let Some(setup) = &mut run.spec.container.service
         {
+            // No service has this version, so any deploy or rollback replaces the anchor.
             setup.version = SHELVED;
             around.operations.anchor(run, around.occasion);
         }
@@ -486,7 +499,7 @@ impl Project {
         let index = self.daily.one_offs.all.iter().position(is_waiting).ok_or(ProjectError::Outdated)?;
         let asked = self.daily.one_offs.all[index].clone();
         let service = self.service(&asked.service).ok_or(ProjectError::Outdated)?.clone();
-        if around.has_job(&self.name) && service.uses_volumes() {
+        if around.has_active_data_job(&self.name) && service.uses_volumes() {
             return Err(ProjectError::Outdated);
         }
 
@@ -510,10 +523,13 @@ impl Project {
         let deadline = LogTime(occasion.now.0.saturating_add(service.time_limit_ms(asked.trigger)));
         let launched = &mut self.daily.one_offs.all[index];
         launched.launch = Some(Launch { run: copy.run, node, unix_ms: occasion.unix_ms, deadline });
+        // The run has the overrides, so the record need not keep them.
         launched.overrides = Overrides::default();
         Ok(())
     }
 
+    /// The run for a one-off container: its service's container with the hook's or user's
+    /// overrides.
     fn spec_of_one_off(
         &self,
         around: &Surroundings<'_>,
@@ -534,7 +550,8 @@ impl Project {
         })
     }
 
-    /// Records the result of an unfinished one-off container, and releases its run.
+    /// Records the result of the one-off container with this number, and gives up its run. Does
+    /// nothing if it has a result already.
     fn end(&mut self, around: &mut Surroundings<'_>, number: u64, mut outcome: Outcome) {
         let is_open = |one_off: &OneOff| one_off.number == number && one_off.end.is_none();
         let Some(index) = self.daily.one_offs.all.iter().position(is_open) else { return };
@@ -550,7 +567,7 @@ impl Project {
                 && self.service(&ended.service).is_some_and(|job| !job.is_run_by(&run));
             self.release_one_off_run(around, run);
         }
-        // A look at a job's volumes, or a shell there, says nothing about the job.
+        // A user's own command in a job's container, such as a shell, says nothing about the job.
         if !is_other_command {
             self.note_outcome(&ended, &outcome, around.occasion.now);
         }
@@ -561,14 +578,15 @@ impl Project {
         one_offs.trim(&ended.service);
     }
 
-    /// Releases the run of a one-off container, and leaves an anchor if its job needs one.
+    /// Gives up the run of a one-off container. If its job needs one, leaves an anchor: a stopped
+    /// run that keeps the job's volumes in recovery points, moves and failovers.
     fn release_one_off_run(&self, around: &mut Surroundings<'_>, run: Kept) {
         let unanchored_job = self.needs_anchor(&run, around.operations.of_project(&self.name));
         around.operations.release_copy(run.id_of_copy(0), around.occasion);
 
         // A backup, restore or move fails if the runs with volumes change.
         if let Some(job) = unanchored_job
-            && !around.has_job(&self.name)
+            && !around.has_active_data_job(&self.name)
         {
             let container = around.with_present_volumes(&self.name, job.container.clone());
             let spec = RunSpec { container, name: Some(job.container_name.clone()), ..run.spec.clone() };
@@ -579,6 +597,7 @@ impl Project {
     /// Counts a hook as passed, or notes whether the last run of a job has failed.
     fn note_outcome(&mut self, ended: &OneOff, outcome: &Outcome, now: LogTime) {
         let daily = &mut *self.daily;
+        // Each service under `jobs` has an entry in `last_due`, and no other service has.
         let is_job = daily.one_offs.last_due.contains_key(&ended.service);
         match (ended.trigger, outcome) {
             (Trigger::Hook { version, index }, Outcome::Exited(0)) => {
@@ -617,6 +636,7 @@ impl Project {
         }
     }
 
+    /// Cancels the one-off container with this number for a user, unless it is a `pre_start` hook.
     pub(super) fn cancel_by_hand(
         &mut self,
         around: &mut Surroundings<'_>,

@@ -286,8 +286,10 @@ impl Project {
         self.services.iter().flat_map(|service| self.data_of(service)).collect()
     }
 
-    /// The services of which only other versions run, although the last deploy has succeeded.
+    /// The services that should run but only have containers of other versions, although the last
+    /// deploy has succeeded. `runs`: the project's runs, each with the containers of one version.
     pub fn outdated_services(&self, runs: &[&Kept]) -> Vec<&str> {
+        // Planted bug: nobody is told that old versions run.
         longshore_core::mutant!("fail-over-to-an-old-deploy" => return Default::default());
         if self.phase != Phase::Deployed {
             return Vec::new();
@@ -295,6 +297,7 @@ impl Project {
 
         let mut outdated = Vec::new();
         for service in &self.services {
+            // Neither kind of job keeps running: one under `jobs`, or one that others wait for.
             let should_run = !service.is_on_demand()
                 && !self.is_job(&service.name)
                 && !self.is_stopped(service, runs.iter().copied());
@@ -322,6 +325,7 @@ impl Project {
 
             let wanted = match service.copies {
                 Copies::Replicas(count) => count as usize,
+                // A global service is short only if no host has a container of it.
                 Copies::Global => 1,
             };
             let mut present = 0;
@@ -337,7 +341,8 @@ impl Project {
         short
     }
 
-    /// Whether a copy counts towards the containers that its service should have.
+    /// Whether a copy (one container of `run`) counts towards the containers that its service
+    /// should have.
     fn counts_as_present(
         &self,
         service: &Service,
@@ -352,6 +357,7 @@ impl Project {
             // The wait for the host of a volume is reported as a problem of its own.
             CopyState::Up { .. } => is_alive(copy.node) || run.uses_volumes(),
             CopyState::Completed => true,
+            // A shelved run is stopped too, but only to make way for a hook, not by a user.
             _ => run.stopped && !run.is_shelved(),
         }
     }
@@ -372,7 +378,8 @@ impl Project {
         now.0 > self.last_progress_ms(operations) + STUCK_AFTER_MS
     }
 
-    /// The log time of the deploy's last progress. For a canary, that is the end of its step.
+    /// The log time of the deploy's last progress: its start, a container that came up, or a hook
+    /// that passed. A canary counts as progress until its present step ends.
     fn last_progress_ms(&self, operations: &Operations) -> u64 {
         let mut last_ms = self.began.0;
         for copy in operations.of_project(&self.name).flat_map(|run| &run.copies) {
@@ -391,9 +398,10 @@ impl Project {
         last_ms
     }
 
-    /// The services with the present values of the fleet's secrets. `None`: the last deploy has
-    /// tried these values already, or has not ended.
+    /// The services with the present values of the fleet's secrets. `None`: a deploy is under way,
+    /// or no secret that they use has changed since the last deploy.
     pub fn with_new_secrets(&self, secrets: &Secrets) -> Option<Vec<Service>> {
+        // An external secret is one whose value the fleet keeps.
         let mounts = self.services.iter().flat_map(|service| &service.setup().secrets);
         let mut used = mounts.filter(|mount| mount.is_external).filter_map(|mount| secrets.get(&mount.name));
         if self.phase.is_rolling() || !used.any(|secret| secret.revision > self.secrets_revision) {

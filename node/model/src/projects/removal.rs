@@ -84,10 +84,11 @@ impl Project {
 
     /// Whether `down` has ended, so that no container of the project is left.
     pub fn is_down(&self) -> bool {
+        // The services keep their addresses until the last step of the removal.
         self.phase == Phase::Removed && self.addresses.is_empty()
     }
 
-    /// All data on record, also what earlier deploys have left behind.
+    /// All volumes and folders on record, including those that only earlier deploys have used.
     pub fn data_items(&self, session: &Session) -> Vec<DataItem> {
         let services = self.last_services();
         let used: BTreeSet<Pin> = services.iter().flat_map(Service::pins).collect();
@@ -108,13 +109,14 @@ impl Project {
         items
     }
 
-    /// `is_used`: one of `services` mounts the volume.
+    /// How the compose file names this volume. `is_used`: one of `services` mounts it.
     fn kind_of_volume(&self, name: &str, services: &[Service], is_used: bool) -> DataKind {
         if services.iter().any(|service| is_external(&service.container, name)) {
             return DataKind::External;
         }
 
-        // A user may mount a former anonymous volume by its name.
+        // The stores list the anonymous volumes with data. A used volume that is not among them is
+        // mounted by name, even if it began as an anonymous one.
         let mut stores = services.iter().flat_map(|service| &service.setup().data.stores);
         if is_used && !stores.any(|store| store.volume == name) {
             return DataKind::Volume;
@@ -128,8 +130,8 @@ impl Project {
         }
     }
 
-    /// Whether this project's data is in a volume that the session `owner` has retained, as after
-    /// the project has taken the volume's name.
+    /// Whether this project's data is in a volume that the session `owner` has retained (set aside
+    /// until it expires). That happens if the project has since taken the volume's name.
     pub fn has_taken(&self, owner: &Session, retained: &Retained) -> bool {
         let volume = &retained.volume;
         if self.data.get(&Pin::of_volume(volume)) != Some(&retained.node) {
@@ -143,12 +145,14 @@ impl Project {
             // Two projects can have a folder with the same relative path.
             volume_folder(volume).is_some()
         };
-        // A volume that a job has left half filled only has the same name.
+        // A volume that a data job has left half filled only has the same name.
         !is_another_volume && !owner.has_abandoned(retained)
     }
 
-    /// Whether its compose file has this volume, or its data on `node` is in it.
+    /// Whether the project's compose file names this volume, or the project has data in it on
+    /// `node`.
     pub fn claims(&self, volume: &str, node: NodeId) -> bool {
+        // External and loose volumes (those that tie to no host) may be missing from `data`.
         let names_volume = |service: &Service| {
             is_external(&service.container, volume)
                 || service.setup().loose_volumes.iter().any(|loose| loose == volume)
@@ -157,7 +161,9 @@ impl Project {
             || self.last_services().iter().any(names_volume)
     }
 
-    /// The host with the data that the removed services have used, if a point of it can be taken.
+    /// After `down`: the host with the volumes of the removed services. `None`: no recovery point
+    /// can be taken, because the project is not removed, or its data is not all there, or Compose
+    /// has it.
     pub fn home_while_down(&self) -> Option<NodeId> {
         if self.phase != Phase::Removed || self.removal.is_handed_back || self.removal.is_partly_deleted {
             return None;
@@ -167,7 +173,8 @@ impl Project {
         volumes.find_map(|volume| self.data.get(&Pin::of_volume(volume)).copied())
     }
 
-    /// The record and the session as they were before `down`, for a point of the data that is left.
+    /// Rebuilds the record and the session as they were before `down`, so that a recovery point can
+    /// be taken of the data that is left. `None`: [`Self::home_while_down`] finds no such data.
     pub fn before_removal(&self, info: &SessionInfo) -> Option<(Self, SessionInfo)> {
         let home = self.home_while_down()?;
         let saved = &self.removal.project;
@@ -189,13 +196,15 @@ impl Project {
                 rename_volume(&mut container, given, on_engine);
             }
             let mut plan = RunPlan::stopped(&service.container_name, container, service.places.clone());
+            // A restore of the point must not start a service that had no work left.
             plan.stopped = !service.has_replicas() || saved.completed.contains_key(&service.name);
             runs.push(unkept_run(&info.session, plan, home, position));
         }
         Some((project, SessionInfo { runs, ..info.clone() }))
     }
 
-    /// What the record should remember if the project is removed now.
+    /// What the record should remember if `down` removes the project at this moment. A project
+    /// without data needs nothing.
     pub(super) fn removal_of(&self, operations: &Operations) -> Removal {
         if self.data.is_empty() {
             return Removal::default();
@@ -217,21 +226,25 @@ impl Project {
         self.removal.is_partly_deleted = true;
     }
 
-    /// Notes that Compose has got these volumes on `node`. From here on the record is that of a
-    /// project which was taken over on `node`, and removed again.
+    /// Notes that these volumes on `node` were handed back to Compose. From here on the record
+    /// looks as if the fleet had taken the project over from Compose on `node`, and removed it
+    /// again.
     fn follow_hand_back(&mut self, node: NodeId, volumes: &[String]) {
+        // Only the names that users gave matter here, so a blank session will do.
         let mut items = self.data_items(&Session::named(self.name.clone()));
         items.retain(|item| volumes.contains(&item.given));
 
         for DataItem { given, kind, .. } in items {
             if matches!(kind, DataKind::Anonymous { .. }) {
-                // Compose may give its container another one, which a take-over must then prefer.
+                // Compose may give its container a new anonymous volume, and a later take-over must
+                // then use that one.
                 self.data.remove(&Pin::of_volume(&given));
                 self.stores.written.retain(|_, volume| *volume != given);
                 continue;
             }
             self.data.insert(Pin::of_volume(&given), node);
             if let Some((_, path)) = volume_folder(&given) {
+                // The data is in the user's own folder again.
                 self.stores.began_in_place.insert(path.to_owned());
             }
         }

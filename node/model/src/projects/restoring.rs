@@ -91,7 +91,7 @@ pub(super) fn as_restored<'a>(
 }
 
 impl Project {
-    /// Updates the record after a job has switched the project's volumes.
+    /// Updates the record after a data job has switched the project to other volumes.
     pub(crate) fn follow_switch(
         &mut self,
         switched: Switched,
@@ -108,14 +108,14 @@ impl Project {
             Switched::FailedOver(point_taken) => Some(LostPeriod { point_taken, switched: occasion.now }),
             Switched::Moved | Switched::Restored => None,
         };
-        // Since release 0.26.0 a restore has begun a deploy by now.
+        // Since release 0.26.0 a restore has begun a deploy by this point, which sets the services.
         if switched == Switched::Restored && !self.phase.is_rolling() {
             self.take_restored_services(operations, session, occasion.unix_ms);
         }
     }
 
     /// Stops the restored runs of services that the project no longer has. The planner would never
-    /// start them, and the job would wait for that.
+    /// start them, and the data job would wait for that.
     fn stop_runs_without_service(&self, operations: &mut Operations, occasion: Occasion) {
         let Occasion { now, unix_ms, .. } = occasion;
         let is_stray =
@@ -141,7 +141,9 @@ impl Project {
         self.forget_other_hooks();
     }
 
-    /// Deals with the volumes that the services have, but the recovery point had not.
+    /// Handles the volumes that the services use but the recovery point did not have. Such a volume
+    /// stays if it is on the restored project's host. Otherwise it begins empty there, except after
+    /// a move.
     fn place_later_volumes(
         &mut self,
         switched: Switched,
@@ -154,6 +156,8 @@ impl Project {
         for (pin, node) in self.pins() {
             let given = match &pin {
                 Pin::Volume(name) => name.clone(),
+                // Relative folders count only in switches since release 0.26.0, which begin a
+                // startup.
                 Pin::Folder(path) if self.is_starting() && !path.starts_with('/') => {
                     folder_volume(self.name.as_str(), path)
                 }
@@ -180,11 +184,13 @@ impl Project {
     /// Repeats the last deploy after a failover, if the recovery point was taken before that deploy
     /// had done all its work.
     pub(crate) fn resume_deploy(&mut self, operations: &mut Operations, session: &Session, now: LogTime) {
+        // A data job leaves the runs to the planner only while that starts the services.
         let may_replace_runs = self.is_starting() || session.job.is_none();
         if !may_replace_runs {
             return;
         }
         let Some(lost) = self.continuity.lost_between.take() else { return };
+        // Planted bug: the versions from the recovery point keep running.
         longshore_core::mutant!("fail-over-to-an-old-deploy" => return);
 
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
@@ -200,6 +206,7 @@ impl Project {
             self.phase = Phase::RollingBack;
         } else if !self.phase.is_rolling() {
             self.phase = Phase::Deploying;
+            // If the repeated deploy fails, it rolls back to what the recovery point has.
             self.previous = Some(restored);
             self.failure = None;
             self.unready.clear();

@@ -112,10 +112,13 @@ impl Project {
         })
     }
 
+    /// The containers of a service that may get connections.
     fn serving_containers(&self, service: &str, runs: &[&Kept]) -> ServingContainers {
         let mut serving = ServingContainers::default();
         for run in runs.iter().filter(|run| run.is_of(service) && !run.stopped) {
             for (index, copy) in run.wanted() {
+                // A container is on trial until it passes the health gate, and hidden if others
+                // serve meanwhile.
                 let trial = self.trials.get(&run.id_of_copy(index));
                 if trial.is_some_and(|trial| trial.is_hidden) {
                     continue;
@@ -138,14 +141,16 @@ impl Project {
         serving
     }
 
-    /// The description of a service whose ports apply. During a deploy that may be the old one.
+    /// The version of the service `name` whose ports and routes apply. During a deploy that may be
+    /// the old one. `None`: the project has dropped the service, and none of its containers serves.
     fn routed_version(&self, name: &str, serving: &ServingContainers) -> Option<&Service> {
         // The ports of a new version apply once one of its containers serves.
         let serves =
             |service: &&Service| service.name == name && serving.versions.contains(&service.version());
         let service = self.all_services().find(serves).or(self.service(name))?;
 
-        // Another port of the same containers applies once one of them has passed the gate with it.
+        // A deploy may change only the port, and keep the containers. The old port then applies
+        // until one of them has passed the health gate with the new one.
         if let Some(old) = self.replaced_service(name)
             && !serving.has_passed_the_gate
             && old.version() == service.version()
@@ -162,7 +167,8 @@ impl Project {
         ports.extend(service.published.iter().map(|port| port.target));
         ports.extend(self.exposed.get(&service.name).into_iter().flatten().copied());
 
-        // A listener on one address keeps sshd and the engine from listening on all.
+        // A proxy that listened on one of these ports at the service's address would keep sshd or
+        // the engine from listening on it at all addresses.
         if service.cache.is_none() {
             ports.remove(&SSH);
             let of_engine = self.all_services().flat_map(|other| &other.container.ports);

@@ -84,8 +84,9 @@ impl SavedProject {
         services
     }
 
-    /// Lets the copy of a project expect listeners on the same ports as `original` had. Call it
-    /// once the copy's services have their own versions.
+    /// For a copy of the project `original`: expects its services to listen on the ports on which
+    /// the original ones did. `left_out`: the services that the copy does not start. Call it once
+    /// the copy's services have their own versions.
     pub(crate) fn expect_listeners_of(&mut self, original: &Self, left_out: &BTreeSet<String>) {
         // A server may never come to listen without a service that is `left_out`, or without a
         // network that the copy does not join.
@@ -115,15 +116,16 @@ impl SavedProject {
         self.services.iter().find(|service| service.name == name)
     }
 
-    /// Takes the HTTP routes of the `present` project, since host names and access checks are no
-    /// part of the data. Nothing changes if those routes need a service or a port that was added
-    /// since, or do not fit the saved services.
+    /// Gives the saved services the HTTP routes of the `present` project, since host names and
+    /// access checks are no part of the data. Nothing changes if those routes need a service or a
+    /// port that was added since, or do not pass the checks of a deploy.
     pub fn keep_routes_of(&mut self, present: &Self, name: &SessionId) {
         if present.services_for_routes(name).any(|needed| self.service(needed).is_none()) {
             return;
         }
 
         let routes = Vec::from_iter(present.services.iter().flat_map(|service| &service.web.routes));
+        // The changes go to a draft, in the form that the checks of a deploy take.
         let mut deployment = Deployment { services: self.services.clone(), ..Deployment::default() };
         for service in &mut deployment.services {
             let Some(today) = present.service(&service.name) else {

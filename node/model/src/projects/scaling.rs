@@ -74,8 +74,9 @@ fn policy_after(project: Option<&Project>, new: &Service, all: &[Service]) -> Op
     can_scale.then_some(policy)
 }
 
-/// The present policy of a service, which a user may have set by hand. It stays until the policy in
-/// the file changes, or its goal no longer fits the limits of the `new` container.
+/// The present scaling policy of a service, which a user may have set by hand, if it outlasts a
+/// deploy of `new`. `None`: there is none, the policy in the file has changed, or its goal does not
+/// fit the limits of the new container.
 fn lasting_policy(project: &Project, new: &Service) -> Option<ScalePolicy> {
     let old = project.service(&new.name)?;
     if old.elasticity.policy != new.elasticity.policy {
@@ -87,13 +88,16 @@ fn lasting_policy(project: &Project, new: &Service) -> Option<ScalePolicy> {
     fits.then_some(present)
 }
 
-/// Gives the services of a deploy that have a policy their present number of replicas.
+/// Lets each service of a deploy that has a scaling policy keep its present number of replicas,
+/// within the policy's bounds. `project`: the record before the deploy.
 pub fn keep_replicas(project: Option<&Project>, services: &mut [Service]) {
+    // Planted bug: each deploy resets the replicas to the number in the file.
     longshore_core::mutant!("deploy-the-declared-replicas" => return);
     for index in 0..services.len() {
         let Some(policy) = policy_after(project, &services[index], services) else { continue };
         let present = match project.and_then(|project| project.service(&services[index].name)) {
             Some(Service { copies: Copies::Replicas(count), .. }) => *count,
+            // A service without a number so far begins at the policy's minimum.
             _ => 0,
         };
         services[index].set_replicas(present.min(policy.max.into()).max(policy.min.into()));
@@ -108,7 +112,7 @@ impl Project {
         for (number, service) in (0..).zip(new) {
             let Some(policy) = policy_after(Some(self), service, new) else { continue };
 
-            // A service that is scaled for the first time needs an id for its stand-in.
+            // The scaler knows a service by an operation id. One command may need several new ones.
             let position = command_id.position.wrapping_add(number << POSITION_SHIFT);
             let fresh = Scaled { id: OperationId { position, ..command_id }, scaling: Scaling::default() };
             let mut scaled = self.scaled.get(&service.name).cloned().unwrap_or(fresh);
@@ -120,8 +124,10 @@ impl Project {
         *self.scaled = all;
     }
 
-    /// A service as one run, for the scaler: its current run, with the id and the history that
-    /// outlast its versions. `runs`: those of the project.
+    /// Presents a service to the scaler, which only knows runs (the containers of one version).
+    /// Returns a clone of the service's current run. Once the service has been scaled, the clone
+    /// has the service's own id and scaling history, which stay the same across deploys. `runs`:
+    /// those of the project. `None`: the service is unknown or has no run.
     pub fn stand_in(&self, service: &str, runs: &[&Kept]) -> Option<Kept> {
         let current = current_run(self, self.service(service)?, runs.iter().copied());
         let newest = || runs.iter().copied().rfind(|run| run.is_of(service));
@@ -141,7 +147,7 @@ impl Project {
     }
 
     /// Changes the policy or the number of replicas of the service `name`. The planner then adds or
-    /// releases the containers.
+    /// releases the containers. `stand_in`: the service's [`Self::stand_in`].
     pub(super) fn scale(
         &mut self,
         name: &str,
@@ -150,6 +156,7 @@ impl Project {
         now: LogTime,
         unix_ms: u64,
     ) -> Result<(), ScaleError> {
+        // `None`: the number of replicas stays as it is.
         let decision = stand_in.check_change(change, (now, unix_ms))?.map(|(decision, _)| decision);
         if decision.is_some() && self.phase.is_rolling() {
             return Err(ScaleError::Outdated);

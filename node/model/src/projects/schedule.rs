@@ -60,6 +60,8 @@ fn zone_of_same_city(name: &str) -> Option<Tz> {
 }
 
 impl Schedule {
+    /// The cron expression and the time zone, or a sentence for the user on what is wrong with
+    /// them.
     fn parse(&self) -> Result<(Cron, Tz), String> {
         if self.cron.len().max(self.zone.len()) > TEXT_BYTES_MAX {
             return Err(format!("a schedule has {TEXT_BYTES_MAX} bytes at most"));
@@ -115,7 +117,8 @@ pub fn next_time(schedules: &[Schedule], ms: u64) -> Option<u64> {
     schedules.iter().filter_map(|schedule| schedule.after(ms).next()).min()
 }
 
-/// The times after `last_ms` that have come by `now_ms`.
+/// Sums up the times of the schedules after `last_ms` that have come by `now_ms`, and decides
+/// whether the job runs for the last of them. `None`: no time has come.
 pub fn due_times(schedules: &[Schedule], last_ms: u64, now_ms: u64) -> Option<DueTimes> {
     struct Time<'a> {
         ms: u64,
@@ -131,7 +134,7 @@ pub fn due_times(schedules: &[Schedule], last_ms: u64, now_ms: u64) -> Option<Du
     // If several schedules have the same time, one that makes up for missed times wins.
     times.sort_by_key(|time| (time.ms, time.schedule.skips_missed));
     times.dedup_by_key(|time| time.ms);
-    let are_all = times.len() <= TIMES_MAX;
+    let has_caught_up = times.len() <= TIMES_MAX;
     times.truncate(TIMES_MAX);
 
     let first = times.first()?;
@@ -142,7 +145,7 @@ pub fn due_times(schedules: &[Schedule], last_ms: u64, now_ms: u64) -> Option<Du
         first_ms: first.ms,
         last_ms: last.ms,
         count: times.len() as u32,
-        runs: are_all && (makes_up || is_on_time),
+        runs: has_caught_up && (makes_up || is_on_time),
         queues: last.schedule.queues,
     })
 }

@@ -221,8 +221,10 @@ impl Service {
         self.has_replicas() || self.is_on_demand()
     }
 
-    /// The data that ties it to one host. Each container of a global service has data of its own.
+    /// The volumes and folders that tie the service to one host. A global service has none, since
+    /// each of its containers has data of its own.
     pub fn pins(&self) -> Vec<Pin> {
+        // Planted bug: the service seems to have no data, so it can move without it.
         longshore_core::mutant!("move-a-project-without-its-data" => return Vec::new());
         if self.copies == Copies::Global {
             return Vec::new();
@@ -234,8 +236,9 @@ impl Service {
         volumes.chain(paths.map(|path| Pin::Folder(path.to_owned()))).collect()
     }
 
-    /// Whether no host reports writes to this relative folder, so that it pins from the start. A
-    /// folder with a source pins only as a store, and then counts among the named volumes.
+    /// Whether no host reports writes to this relative folder, so that it ties the service to a
+    /// host from the start. A folder with a source (files from the deploy) only does so once a
+    /// write has made it a store, and then counts among the named volumes.
     fn is_untracked(&self, folder: &FolderMount) -> bool {
         let data = &self.setup().data;
         let contains_folder = |spot: &Spot| matches!(spot, Spot::Folder(path) if folder.is_within(path));
@@ -261,6 +264,7 @@ impl Service {
     /// Whether its containers are placed on their own, and not on the project's host. `all`: the
     /// services of its project.
     pub fn is_spread(&self, all: &[Self]) -> bool {
+        // A global service is always spread.
         let Copies::Replicas(count) = self.declared_copies() else { return true };
         let has_reason_to_spread = count > 1 || self.places != PlacementConstraints::default();
         if !has_reason_to_spread || *self.stays_home == Some(true) {
@@ -273,6 +277,7 @@ impl Service {
     pub fn memory_bytes(&self, all: &[Self]) -> u64 {
         let count = match self.copies {
             Copies::Replicas(count) if !self.is_spread(all) => count,
+            // Spread replicas can each go to another host.
             Copies::Replicas(count) => count.min(1),
             Copies::Global => 1,
         };
@@ -314,6 +319,7 @@ impl Service {
 
     /// Whether an old container must have ended before its replacement starts.
     pub fn stops_first(&self, all: &[Self]) -> bool {
+        // Planted bug: the old and the new container write to the same data at once.
         longshore_core::mutant!("start-beside-the-old-writer" => return false);
         if self.cannot_run_twice(all) || self.hands_over_volumes() {
             return true;
@@ -339,7 +345,8 @@ impl Service {
         self.copies != Copies::Replicas(1) && spots.any(|spot| matches!(spot, Spot::Volume(_)))
     }
 
-    /// Whether it can write to a named volume, a folder of the host, or a spot with data.
+    /// Whether the service can write to a named volume, a folder of the host, or a spot with data.
+    /// A spot is an anonymous volume or a relative folder; once written to, it becomes a store.
     fn writes_data(&self) -> bool {
         let setup = self.setup();
         let stores = &setup.data.stores;
@@ -347,6 +354,7 @@ impl Service {
         // Stores count among the named volumes and the pins, but only their spots tell of writes.
         let mut volumes = self.container.named_volumes();
         volumes.retain(|name| stores.iter().all(|store| store.volume != *name));
+        // Loose volumes tie the service to no host, but it can write to them all the same.
         volumes.extend(setup.loose_volumes.iter().map(String::as_str));
         let writes_volume = volumes.iter().any(|name| !self.only_reads(name));
 
@@ -365,8 +373,8 @@ impl Service {
     }
 }
 
-/// Gives each service the version that follows from its content. Those without a setup are left
-/// alone.
+/// Gives each service its version, a hash of all that makes its container. Skips a service whose
+/// container has no [`ServiceSetup`].
 pub fn set_versions(services: &mut [Service]) {
     for index in 0..services.len() {
         let version = version_of(&services[index], &services[..index]);
@@ -377,7 +385,8 @@ pub fn set_versions(services: &mut [Service]) {
 }
 
 /// Hashes all that makes the container of a service. `earlier`: the services before it, which have
-/// their versions. If the hashed bytes change, the next deploy replaces every container.
+/// their versions. `None`: the container has no [`ServiceSetup`]. If the hashed bytes change, the
+/// next deploy replaces every container.
 fn version_of(service: &Service, earlier: &[Service]) -> Option<u64> {
     let container = versioned_part(&service.container)?;
 
@@ -394,7 +403,8 @@ fn version_of(service: &Service, earlier: &[Service]) -> Option<u64> {
     Some(short_hash(&bytes))
 }
 
-/// A container without all that may change while it keeps running. `None`: it has no setup.
+/// The part of a container's settings that counts for its version: all that can change without a
+/// new container is cleared. `None`: the container has no [`ServiceSetup`].
 fn versioned_part(container: &ContainerSpec) -> Option<ContainerSpec> {
     let mut container = container.clone().anonymous();
     // This label only decides where a container may be created.
@@ -406,6 +416,7 @@ fn versioned_part(container: &ContainerSpec) -> Option<ContainerSpec> {
     setup.compose = setup.compose.for_version().into();
     // The tag of the image stands for the build.
     setup.build = None;
+    // A seed is only the first content of a folder.
     for folder in &mut setup.folders {
         folder.seed = None;
     }

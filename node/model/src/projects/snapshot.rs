@@ -39,6 +39,7 @@ impl Projects {
         }
     }
 
+    /// Reads what [`Self::write`] has written. All projects must be of the partitions in `range`.
     pub(crate) fn read(range: PartitionRange, from: &mut BlockReader<'_>) -> Result<Self, BlockError> {
         let truncated = || BlockError::Invalid("the projects are truncated".to_owned());
         let (count, was_used): (u32, bool) = from.record()?.ok_or_else(truncated)?;
@@ -58,6 +59,7 @@ impl Projects {
         Ok(Self { records, was_used, ..Self::default() })
     }
 
+    /// Writes the releases: the services of good deploys, to which rollbacks can return.
     pub(crate) fn write_releases(&self, out: &mut BlockWriter) {
         let count: usize = self.releases.values().map(Releases::len).sum();
         out.record(&(count as u32));
@@ -68,6 +70,7 @@ impl Projects {
         }
     }
 
+    /// Reads the releases: the services of good deploys, to which rollbacks can return.
     pub(crate) fn read_releases(&mut self, from: &mut BlockReader<'_>) -> Result<(), BlockError> {
         let damaged = || BlockError::Invalid("the history of a project is truncated or damaged".to_owned());
         let count: u32 = from.record()?.ok_or_else(damaged)?;
@@ -82,6 +85,7 @@ impl Projects {
         Ok(())
     }
 
+    /// Writes the saved projects: the services that restores and undos will deploy.
     pub(crate) fn write_saved(&self, out: &mut BlockWriter) {
         let count: usize = self.saved.values().map(BTreeMap::len).sum();
         out.record(&(count as u32));
@@ -92,6 +96,7 @@ impl Projects {
         }
     }
 
+    /// Reads the saved projects: the services that restores and undos will deploy.
     pub(crate) fn read_saved(&mut self, from: &mut BlockReader<'_>) -> Result<(), BlockError> {
         let damaged =
             || BlockError::Invalid("the saved services of a project are truncated or damaged".to_owned());
@@ -118,7 +123,8 @@ impl Projects {
         project.addresses = addresses;
         project.began = now;
         project.changed = now;
-        // The releases do not come back with the record, so no earlier deploy can be returned to.
+        // The services of earlier deploys do not come back with the record. An entry without
+        // archives is one that no rollback can return to.
         for entry in &mut project.daily.deploys {
             entry.archives = None;
         }
@@ -126,8 +132,8 @@ impl Projects {
         true
     }
 
-    /// Another project may have got the addresses of a lost one. Returns them with free ones in the
-    /// place of those, or `None` if too few are free.
+    /// The addresses for the services of a lost project that comes back. Each keeps its own, unless
+    /// another project has got it meanwhile. `None`: too few addresses are free.
     fn addresses_for_revived(&self, project: &Project) -> Option<BTreeMap<String, u16>> {
         let used = self.used_addresses(&project.name);
         let is_own = |number: &u16| project.addresses.values().any(|own| own == number);
@@ -142,9 +148,11 @@ impl Projects {
         Some(addresses)
     }
 
-    /// Like [`Self::revive`], in place of the project's present record. That stays if this fails.
+    /// Like [`Self::revive`], but in place of the project's present record. Returns false, and
+    /// keeps that record, if the new one cannot be added.
     pub(crate) fn replace(&mut self, operations: &Operations, project: Project, now: LogTime) -> bool {
         let name = project.name.clone();
+        // The present record must not count towards the limit, nor hold on to its addresses.
         let former = self.records.remove(&name);
 
         let is_replaced = self.revive(operations, project, now);

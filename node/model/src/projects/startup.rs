@@ -44,7 +44,8 @@ impl Project {
         self.phase.is_rolling() || self.is_starting()
     }
 
-    /// Whether the present deploy or startup no longer waits for this service.
+    /// Whether the present deploy, or the startup after a restore, move or failover, has stopped
+    /// waiting for this service.
     pub(super) fn has_given_up(&self, service: &str) -> bool {
         let is_unready = self.unready.contains(service);
         if is_unready && self.phase.is_rolling() {
@@ -52,7 +53,7 @@ impl Project {
         }
 
         // A server that the last deploy has given up may have recovered, so a startup tries it
-        // again. Only a deploy repeats a job.
+        // again. Only a deploy repeats a service that others wait for to complete.
         let is_failed_job = is_unready && self.is_job(service);
         self.is_starting() && (is_failed_job || self.startup_failure(service).is_some())
     }
@@ -74,7 +75,8 @@ impl Project {
         }
     }
 
-    /// Keeps the reason of a failure for the data job, if a startup is under way.
+    /// Keeps the reason of a failure, with the last lines of output, for the restore, move or
+    /// failover that waits for the services to start. Does nothing if none waits.
     pub(super) fn note_startup_failure(&mut self, failure: &Failure) {
         let Some(startup) = self.open_startup() else { return };
 
@@ -96,10 +98,13 @@ impl Project {
         }
     }
 
+    /// Ends the start of the services after a restore, move or failover, and the trials (the waits
+    /// for the health gate) that it has begun.
     pub(super) fn end_startup(&mut self) {
         let Some(startup) = self.open_startup() else { return };
         startup.has_ended = true;
         if !self.phase.is_rolling() {
+            // Without its trial, a hidden container would get connections at once.
             self.trials.retain(|_, trial| trial.is_hidden);
         }
     }

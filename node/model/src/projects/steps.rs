@@ -25,7 +25,7 @@ impl Project {
         edits: u64,
         steps: Vec<Step>,
     ) -> Result<(), ProjectError> {
-        // A job of the session may have moved the volumes since the plan was made.
+        // A data job may have moved the volumes since the plan was made.
         let planned_home = match steps.first() {
             Some(Step::Move(node)) => Some(*node),
             _ => self.home,
@@ -53,6 +53,7 @@ impl Project {
         Ok(())
     }
 
+    /// Applies one step of the leader's plan to the record and to the project's runs.
     fn take_step(&mut self, around: &mut Surroundings<'_>, step: Step) -> Result<(), ProjectError> {
         match step {
             Step::Move(node) => self.move_to(around, node),
@@ -63,6 +64,7 @@ impl Project {
             Step::Replace { copy, part, node, why } => self.replace(around, copy, part, node, why)?,
             Step::Relocate { copy, part, node, why } => {
                 self.replace(around, copy, part, node, why)?;
+                // The old container keeps all connections until `Step::Open`.
                 around.operations.let_previous_serve_alone(copy, true);
             }
             Step::Retire(copy) => around.operations.forget_previous(copy),
@@ -113,8 +115,9 @@ impl Project {
         Ok(())
     }
 
-    /// Creates the container of a copy again, on `node`. Does nothing if the copy has got another
-    /// container since the plan, or if a data job keeps its run stopped.
+    /// Creates the container of a copy again, on `node`. `part` names the container that the plan
+    /// has seen. Does nothing if the copy has got another one since, or if a data job keeps its run
+    /// stopped.
     fn replace(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -165,7 +168,8 @@ impl Project {
         Ok(())
     }
 
-    /// Adds a container to the current run of a service, or to a new run.
+    /// Creates a further container of a service on `node`, in the run of its version or in a new
+    /// run. `trial`: why the container must pass the health gate; `None` if it need not.
     fn add(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -174,7 +178,7 @@ impl Project {
         why: String,
         trial: Option<Trial>,
     ) -> Result<(), ProjectError> {
-        if around.has_job(&self.name) && service.uses_volumes() {
+        if around.has_active_data_job(&self.name) && service.uses_volumes() {
             return Err(ProjectError::Busy);
         }
         self.claim_data(service, node)?;
@@ -201,18 +205,20 @@ impl Project {
         Ok(around.operations.place_copy(copy, (node, why), around.occasion)?)
     }
 
-    /// Gives up a copy, whose host then removes the container.
+    /// Gives up a copy (one container of a run), whose host then removes the container.
     pub(super) fn release(
         &mut self,
         around: &mut Surroundings<'_>,
         copy: CopyId,
     ) -> Result<(), ProjectError> {
         let run = around.operations.kept_run(copy.run).filter(|run| run.session == self.name);
-        if run.is_some_and(|run| run.uses_volumes()) && around.has_job(&self.name) {
+        if run.is_some_and(|run| run.uses_volumes()) && around.has_active_data_job(&self.name) {
             return Err(ProjectError::Busy);
         }
 
         if let Some(released) = run.and_then(|run| run.copies.get(copy.copy as usize)) {
+            // The planner waits until the nodes in `vacated` have removed their containers. An
+            // exclusive project always needs that, since none of its services may run on two hosts.
             let waits_until_it_is_gone =
                 self.phase.is_rolling() || self.phase == Phase::Removed || self.is_exclusive();
             if waits_until_it_is_gone {
@@ -224,7 +230,9 @@ impl Project {
         Ok(())
     }
 
-    /// Rolls the deploy back if it can and should. Otherwise it goes on without the failed service.
+    /// Notes that a service has failed. Rolls the deploy back if `rolls_back` is set and there is a
+    /// good deploy to return to. Otherwise the deploy, or the start after a data job, goes on
+    /// without the service. `id`: the step's place in the log.
     fn fail(&mut self, mut failure: Failure, rolls_back: bool, id: OperationId) {
         clip(&mut failure.why, WHY_BYTES_MAX);
         clip(&mut failure.output, OUTPUT_BYTES_MAX);
@@ -244,6 +252,7 @@ impl Project {
 
     /// Makes the services of the last good deploy the goal again.
     fn roll_back(&mut self, previous: Vec<Service>, failure: Failure, id: OperationId) {
+        // Planted bug: the deploy counts as rolled back, but its services stay.
         longshore_core::mutant!("roll-back-in-name-only" => return self.phase = Phase::RolledBack);
         self.take_policies(&previous, id);
         self.phase = Phase::RollingBack;
@@ -270,6 +279,7 @@ impl Project {
             self.forget_replaced_jobs();
             self.forget_other_hooks();
         }
+        // An empty list leaves a later deploy nothing to roll back to.
         self.previous.take_if(|services| services.is_empty());
 
         self.phase = match self.phase {
@@ -282,7 +292,7 @@ impl Project {
         self.vacated.clear();
         self.stores.take_over = None;
 
-        // The services that the project no longer has have lost their containers by now.
+        // The containers of dropped services are gone, so their addresses and ports can go too.
         let Self { services, addresses, exposed, listened, .. } = self;
         addresses.retain(|name, _| services.iter().any(|service| service.name == *name));
         listened.retain(|name, _| addresses.contains_key(name));
@@ -297,7 +307,8 @@ impl Project {
     /// What a later deploy rolls back to, once this one has ended. If this one had no way back
     /// itself, that is only the services that became ready, with all that they need.
     fn services_to_return_to(&self) -> Vec<Service> {
-        if self.previous.is_some() {
+        let could_roll_back = self.previous.is_some();
+        if could_roll_back {
             return self.services.clone();
         }
 

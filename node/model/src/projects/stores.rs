@@ -86,7 +86,8 @@ impl SpotReport {
 }
 
 impl Service {
-    /// Whether all its containers would use one store at this spot.
+    /// Whether all its containers would share the data at this spot (an anonymous volume or a
+    /// relative folder). Each replica has its own anonymous volumes, and each host its own folders.
     fn can_store(&self, spot: &Spot) -> bool {
         match (self.copies, spot) {
             (Copies::Global, _) => false,
@@ -97,7 +98,8 @@ impl Service {
 }
 
 impl Stores {
-    /// Gives a service its stores, and takes those away that it does not mount any more.
+    /// Sets a service's list of stores (the anonymous volumes and folders with data) to those that
+    /// it mounts, and likewise its list of spots that only one container may use at a time.
     pub fn give_to(&self, service: &mut Service) {
         let mut stores = Vec::new();
         for (key, volume) in &self.written {
@@ -115,7 +117,8 @@ impl Stores {
         }
     }
 
-    /// Makes stores of the folders that are data from the start, or that a restore has replaced.
+    /// Records folders as stores, which count as named volumes, without waiting for a write: those
+    /// that are data from the start, and those that a restore has replaced.
     pub fn declare(&mut self, services: &[Service], session: Option<&Session>) {
         for service in services.iter().filter(|service| service.copies != Copies::Global) {
             let setup = service.setup();
@@ -147,8 +150,8 @@ impl Project {
         self.all_services().any(|service| is_external(&service.container, volume))
     }
 
-    /// Whether a volume that `owner` has retained is an external one of this project. A volume that
-    /// a job has left half filled only has the same name.
+    /// Whether a volume that the session `owner` has set aside to expire is an external one of this
+    /// project. A volume that a data job has left half filled only has the same name.
     pub fn needs_external(&self, owner: &Session, retained: &Retained) -> bool {
         let is_there = self.data.get(&Pin::of_volume(&retained.volume)) == Some(&retained.node);
         self.declares_external(&retained.volume) && (is_there || !owner.has_abandoned(retained))
@@ -163,9 +166,11 @@ impl Project {
         self.data.iter().map(|(pin, node)| (volume_of(pin), *node)).collect()
     }
 
-    /// What its host does with the containers of Compose. `None`: it waits.
+    /// What the project's host does with the containers that Compose has created for this project.
+    /// `None`: nothing yet.
     pub fn handover(&self) -> Option<Handover> {
         match (self.phase, self.stores.take_over) {
+            // This deploy takes the project over from Compose.
             (Phase::Deploying, Some(_)) => Some(Handover::Stop),
             _ if self.services.is_empty() => Some(Handover::Return),
             // A rollback may still need them.
@@ -174,7 +179,8 @@ impl Project {
         }
     }
 
-    /// Describes the data of a service that pins nothing, since each container or host has its own.
+    /// Describes, for users, the data of a service that ties it to no host, since each container or
+    /// host has its own.
     pub fn local_data(&self, service: &Service) -> Vec<String> {
         let setup = service.setup();
         let is_local = |spot: &&Spot| {
@@ -191,20 +197,23 @@ impl Project {
         local
     }
 
-    /// Whether a report of `node` would change the record.
+    /// Whether a report of `node` about a spot (an anonymous volume or a relative folder) would
+    /// change the record.
     pub fn is_news(&self, report: &SpotReport, node: NodeId, runs: &[Kept]) -> bool {
         let key = spot_of(&report.service, &report.store.spot);
         if self.stores.written.contains_key(&key) {
             return false;
         }
+        // A write that is only expected adds the spot to `exclusive`, and nothing else.
         if !report.is_written {
             return !self.stores.exclusive.contains(&key);
         }
+        // A write makes the spot a store if it can be one, and otherwise adds it to `local`.
         !self.stores.local.contains(&key) || self.can_store(&key, node, runs.iter())
     }
 
-    /// Whether a spot can tie the project to `node`: all containers that use it are there, and the
-    /// project has no data elsewhere.
+    /// Whether a spot (an anonymous volume or a relative folder) can tie the project to `node`: all
+    /// containers that use it are there, and the project has no data elsewhere.
     fn can_store<'a>(&self, key: &ProjectSpot, node: NodeId, runs: impl Iterator<Item = &'a Kept>) -> bool {
         let (_, spot) = key;
         let is_user = |service: &&Service| uses(&service.container, key) && service.can_store(spot);
@@ -218,14 +227,15 @@ impl Project {
         are_all_there && self.pins().values().all(|place| *place == node)
     }
 
-    /// Records what `node` has seen at the spots of its containers.
+    /// Records the writes that `node` has seen, or expects, in the anonymous volumes and relative
+    /// folders of its containers.
     pub(super) fn note_reports(
         &mut self,
         around: &mut Surroundings<'_>,
         node: NodeId,
         reports: Vec<SpotReport>,
     ) -> Result<(), ProjectError> {
-        if around.has_job(&self.name) {
+        if around.has_active_data_job(&self.name) {
             return Err(ProjectError::Busy);
         }
         if self.stores.len() + reports.len() > PINS_MAX || !reports.iter().all(SpotReport::is_within_limits) {
@@ -240,10 +250,12 @@ impl Project {
         Ok(())
     }
 
-    /// The first write to a spot makes it a store on `node`, if it can be one.
+    /// Records one report about a spot (an anonymous volume or a relative folder). The first write
+    /// makes the spot a store if it can be one: it then counts as a named volume on `node`.
     fn note_report(&mut self, around: &Surroundings<'_>, node: NodeId, report: SpotReport) {
         let Store { spot, volume } = report.store;
         let key = spot_of(&report.service, &spot);
+        // Written yet or not, an old and a new container must not use the spot at once.
         self.stores.exclusive.insert(key.clone());
         if !report.is_written || self.stores.written.contains_key(&key) {
             return;
@@ -267,8 +279,8 @@ impl Project {
         self.stores.written.insert(key, given);
     }
 
-    /// Lets record, services and runs agree on the stores. A restore may have brought runs with
-    /// fewer stores, or with more.
+    /// Lets record, services and runs agree on the stores: the anonymous volumes and folders with
+    /// data. A restore may have brought runs with fewer stores, or with more.
     pub(crate) fn share_stores(&mut self, operations: &mut Operations, session: Option<&Session>) {
         self.take_stores_of_runs(operations, session);
         for service in self.services.iter_mut().chain(self.previous.iter_mut().flatten()) {
@@ -279,6 +291,8 @@ impl Project {
         }
     }
 
+    /// Adds the stores that only runs know to the record, under their names from before any
+    /// restore.
     fn take_stores_of_runs(&mut self, operations: &Operations, session: Option<&Session>) {
         for setup in operations.of_project(&self.name).filter_map(|run| run.service()) {
             for Store { spot, volume } in &setup.data.stores {
@@ -288,7 +302,8 @@ impl Project {
         }
     }
 
-    /// Gives the container of a run those stores of its service that it mounts, but does not list.
+    /// Gives the container of a run those stores (anonymous volumes and folders with data) of its
+    /// service that it mounts, but does not list.
     fn add_missing_stores(&self, container: &mut ContainerSpec, session: Option<&Session>) {
         let Some(setup) = &container.service else { return };
         let Some(service) = self.service(&setup.service) else { return };

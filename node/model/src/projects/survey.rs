@@ -87,9 +87,11 @@ impl Service {
         mounts.any(|mount| mount.path.ends_with("/docker.sock") && !self.is_disposable(mount.path))
     }
 
-    /// The paths that hosts are asked about. A global service has none: it means each host's own.
+    /// The absolute paths that hosts are asked about, since the service cannot run without them. A
+    /// global service has none: it means each host's own.
     pub fn surveyed_paths(&self) -> impl Iterator<Item = HostPath<'_>> {
-        let is_surveyed = self.copies != Copies::Global && self.needs_image();
+        let may_run = self.needs_image();
+        let is_surveyed = self.copies != Copies::Global && may_run;
         self.container.host_paths().filter(move |mount| {
             is_surveyed && (self.needs_content(*mount) || self.container.requires_path(mount.path))
         })
@@ -115,7 +117,9 @@ impl HostSurvey {
     pub fn missing<'a>(&'a self, service: &'a Service, node: NodeId) -> impl Iterator<Item = &'a str> {
         let paths = service.surveyed_paths().map(|mount| mount.path);
         paths.filter(move |path| {
+            // Planted bug: a service may be placed on a host that lacks its paths.
             longshore_core::mutant!("ignore-missing-paths" => return false);
+            // A path without an entry is not needed, so no host can lack it.
             self.paths.get(*path).is_some_and(|needed| !needed.hosts.contains(&node))
         })
     }
@@ -141,7 +145,8 @@ impl Project {
         paths.chain(self.services.iter().flat_map(Service::network_keys)).collect()
     }
 
-    /// The project's survey after these answers of hosts. `fleet`: all members.
+    /// Computes the project's survey (the paths that it needs, and the hosts that have them) from
+    /// new answers of hosts. `fleet`: all members.
     pub fn survey_after(&self, runs: &[Kept], fleet: &[Candidate], answers: &PathAnswers) -> HostSurvey {
         let members = BTreeSet::from_iter(fleet.iter().map(|member| member.node));
 
@@ -156,13 +161,15 @@ impl Project {
         }
         survey.note(answers);
 
+        // The answers say nothing about the volumes of containers that the services start.
         if self.services.iter().any(Service::starts_containers) {
             survey.foreign_volumes.clone_from(&self.survey.foreign_volumes);
         }
         survey
     }
 
-    /// What a host must have at each path to run the project's services.
+    /// What a host must have at each path to run the project's services: the same kind of content
+    /// as on the hosts that run them. A path that may be missing gets no entry.
     fn needed_contents(
         &self,
         runs: &[Kept],
@@ -174,7 +181,8 @@ impl Project {
         for service in &self.services {
             for mount in service.surveyed_paths() {
                 let mut hosts = self.reference_hosts(service, mount.path, runs, fleet);
-                // A host whose disk has died must not make the path needless while others have it.
+                // The hosts that had a file or a filled folder count too. Otherwise a host whose
+                // disk has died would make the path needless while others have it.
                 if let Some(earlier) = self.survey.paths.get(mount.path)
                     && earlier.content >= PathContent::File
                 {
@@ -182,9 +190,11 @@ impl Project {
                 }
 
                 let found = self.content_on(&hosts, mount.path, answers);
-                let needed = if service.needs_content(mount) && found >= PathContent::File {
+                let has_content = found >= PathContent::File;
+                let needed = if service.needs_content(mount) && has_content {
                     found
                 } else if service.container.requires_path(mount.path) {
+                    // The engine must not create the path, but anything that exists will do.
                     PathContent::EmptyFolder
                 } else {
                     continue;
@@ -234,7 +244,8 @@ impl Project {
         self.pins().into_values().next().or(self.home)
     }
 
-    /// Stores a survey that was made for the record as of `edits`.
+    /// Stores a survey (which hosts have the needed paths), unless the record has changed since it
+    /// had this count of `edits`.
     pub(super) fn take_survey(
         &mut self,
         around: &Surroundings<'_>,
@@ -244,8 +255,11 @@ impl Project {
         survey.check()?;
 
         // Until its switch, a data job relies on the survey with which its target was chosen.
-        let job = around.data_job(&self.name);
-        if job.is_some_and(|job| job.task.steps().contains(&Step::Switch) && job.step != Step::Verify) {
+        // `Verify` is the only step after the switch.
+        let has_yet_to_switch = around.data_job(&self.name).is_some_and(|data_job| {
+            data_job.task.steps().contains(&Step::Switch) && data_job.step != Step::Verify
+        });
+        if has_yet_to_switch {
             return Err(ProjectError::Busy);
         }
         if edits != self.edits {
@@ -267,7 +281,9 @@ impl Project {
         *self.survey = survey;
     }
 
-    /// Gives the runs a change of `create_host_path`, which replaces no container.
+    /// Copies the label that lists the paths with `create_host_path: false` from each service to
+    /// the runs of its version. A change of that option replaces no container, so the runs would
+    /// miss it.
     pub(super) fn share_required_paths(&self, operations: &mut Operations) {
         for container in operations.containers_of_project(&self.name) {
             let version = container.service.as_ref().map(|setup| setup.version);
@@ -306,7 +322,7 @@ impl Project {
     }
 
     /// Gives up the content of the [unsaved folders](Self::unsaved_folders): the project uses what
-    /// its new host has at those paths. `None`: the planner chooses that host.
+    /// its new host `home` has at those paths. `None`: the planner chooses that host.
     pub(crate) fn follow_paths(&mut self, home: Option<NodeId>) {
         for pin in self.unsaved_folders().into_keys() {
             match home {

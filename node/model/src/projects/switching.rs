@@ -51,7 +51,8 @@ pub(crate) struct BeforeSwitch {
 }
 
 impl Projects {
-    /// Keeps the services that the job `id` will deploy at its switch.
+    /// Keeps the services that the data job `id` will deploy when it switches the project to the
+    /// new volumes. Returns the project's revision, or 0 if it has no record yet.
     pub(super) fn stage(
         &mut self,
         around: &Surroundings<'_>,
@@ -59,7 +60,7 @@ impl Projects {
         id: JobId,
         saved: SavedProject,
     ) -> ProjectReply {
-        if around.data_job(name).is_none_or(|job| job.id != id) {
+        if around.data_job(name).is_none_or(|data_job| data_job.id != id) {
             return Err(ProjectError::Outdated);
         }
         self.check_saved(around.operations, name, &saved)?;
@@ -89,7 +90,8 @@ impl Projects {
         self.saved.get(name)?.get(&Slot::Replaced(switch))
     }
 
-    /// [`Self::replaced`] as a record without runs, for a recovery point of the replaced volumes.
+    /// The project as it was before the switch of volumes with this number, as a record without
+    /// runs. A recovery point of the replaced volumes needs it. `None`: the group has not kept it.
     pub(super) fn replaced_info(&self, name: &SessionId, switch: u32, now: LogTime) -> Option<ProjectInfo> {
         let saved = self.replaced(name, switch)?;
         let mut project = Project::named(name.clone());
@@ -111,7 +113,8 @@ impl Projects {
         })
     }
 
-    /// Finds the services that should run after the job's switch.
+    /// Notes which services run before a data job switches the project's volumes, and which should
+    /// run afterwards.
     ///
     /// # Errors
     /// If the project could not follow the switch. Nothing has changed then.
@@ -119,19 +122,20 @@ impl Projects {
         &self,
         operations: &Operations,
         session: &Session,
-        job: &DataJob,
+        data_job: &DataJob,
     ) -> Result<BeforeSwitch, ProjectError> {
         let name = &session.name;
         let project = self.get(name);
-        let wanted = match job.task {
-            _ if job.step != Step::Switch => None,
+        let wanted = match data_job.task {
+            // In any other step, the data job switches back to the old volumes.
+            _ if data_job.step != Step::Switch => None,
             Task::Undo => session.generations.chosen.and_then(|chosen| self.replaced(name, chosen.switch)),
-            _ => self.saved.get(name).and_then(|slots| slots.get(&Slot::Staged(job.id))),
+            _ => self.saved.get(name).and_then(|slots| slots.get(&Slot::Staged(data_job.id))),
         };
 
         if let Some(wanted) = wanted {
-            // An `up` or a `down` since the job began is the user's later word.
-            if project.is_some_and(|project| project.began > job.began) {
+            // The user has run `up` or `down` since the data job began, and the later command wins.
+            if project.is_some_and(|project| project.began > data_job.began) {
                 return Err(ProjectError::Outdated);
             }
             self.check_saved(operations, name, wanted)?;
@@ -139,21 +143,22 @@ impl Projects {
 
         let runs = Vec::from_iter(operations.of_project(name));
         Ok(BeforeSwitch {
-            job: job.clone(),
+            job: data_job.clone(),
             switches: session.switches,
             present: project.and_then(|project| SavedProject::of(project, &runs)),
             wanted: wanted.cloned(),
         })
     }
 
-    /// Decides what runs on the new volumes, and begins its start.
+    /// After a data job has switched the project's volumes: decides which services run on the new
+    /// ones, and lets the planner start them.
     pub(crate) fn after_switch(
         &mut self,
         around: &mut Surroundings<'_>,
         session: &Session,
         before: BeforeSwitch,
     ) {
-        let BeforeSwitch { job, switches, present, mut wanted } = before;
+        let BeforeSwitch { job: data_job, switches, present, mut wanted } = before;
         let name = &session.name;
 
         // An undo needs the services that ran on the old volumes. If the project was down, the
@@ -162,8 +167,9 @@ impl Projects {
             self.saved.entry(name.clone()).or_default().insert(Slot::Replaced(switches), present);
         }
 
-        let taken = job.source.as_ref().map(|point| point.taken);
-        let goes_back_in_time = matches!(job.task, Task::Restore | Task::Undo);
+        let taken = data_job.source.as_ref().map(|point| point.taken);
+        let goes_back_in_time = matches!(data_job.task, Task::Restore | Task::Undo);
+        // No services were saved with this data, so its runs must tell which versions fit it.
         if wanted.is_none() && goes_back_in_time {
             wanted = self.fitted_to_runs(around.operations, session, taken);
         }
@@ -175,12 +181,13 @@ impl Projects {
         if let Some(home) = session.home {
             project.follow_volumes(around.operations, session, home);
         }
-        *project.startup = Some(Startup { is_test: job.task == Task::Test, ..Startup::default() });
+        *project.startup = Some(Startup { is_test: data_job.task == Task::Test, ..Startup::default() });
         project.changed = around.occasion.now;
     }
 
-    /// The present services, with the containers of the restored runs. Points and switches from
-    /// before release 0.26.0 have only those runs, and no services. `taken`: the point's time.
+    /// The present services, each with the container settings of its restored run. Recovery points
+    /// and switches from before release 0.26.0 have only those runs, and no services. `taken`: the
+    /// point's time, if there is a point. Returns `None` if the project is not deployed.
     fn fitted_to_runs(
         &self,
         operations: &Operations,
@@ -193,9 +200,11 @@ impl Projects {
 
         project.set_hooks_back(taken);
         project.services = as_restored(&project.services, restored.clone(), session);
+        // Otherwise `SavedProject::of` could save the services of the last good deploy instead.
         project.previous = None;
 
-        // A job whose run was stopped in the point had done its work on that data.
+        // A service that others wait for, and whose run was stopped in the point, had done its work
+        // on that data.
         for setup in restored.filter(|run| run.stopped).filter_map(Kept::service) {
             if project.is_job(&setup.service) {
                 project.completed.push(setup.version);
@@ -204,7 +213,8 @@ impl Projects {
         SavedProject::of(&project, &runs)
     }
 
-    /// Begins a deploy that has nothing to roll back to. `taken`: the time of its data.
+    /// Begins a deploy of saved services on their restored data. It has nothing to roll back to.
+    /// `taken`: the time of that data.
     fn deploy_saved(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -218,6 +228,7 @@ impl Projects {
         }
 
         let mut services = saved.services.clone();
+        // This deploy includes all services, even those that the saved deploy had left out.
         for setup in services.iter_mut().filter_map(|service| service.container.service.as_mut()) {
             setup.compose.is_left_alone = false;
         }
@@ -240,7 +251,7 @@ impl Projects {
         self.store(project);
     }
 
-    /// Drops the saved projects that no job and no undo can ask for.
+    /// Drops the saved projects that no data job and no undo can ask for.
     pub(crate) fn forget_saved(&mut self, name: &SessionId, session: Option<&Session>) {
         let Some(slots) = self.saved.get_mut(name) else { return };
         slots.retain(|slot, _| session.is_some_and(|session| slot.is_needed_by(session)));
@@ -251,9 +262,11 @@ impl Projects {
 }
 
 impl Slot {
+    /// Whether the data job that has staged this project is under way, or an undo can still return
+    /// to it. A retained generation is a set of replaced volumes that has not expired.
     fn is_needed_by(self, session: &Session) -> bool {
         match self {
-            Self::Staged(id) => session.job.as_ref().is_some_and(|job| job.id == id),
+            Self::Staged(id) => session.job.as_ref().is_some_and(|data_job| data_job.id == id),
             Self::Replaced(switch) => {
                 let mut newest = session.generations.retained.iter().rev().take(REPLACED_MAX);
                 newest.any(|generation| generation.switch == switch)
@@ -274,14 +287,17 @@ impl Project {
         }
     }
 
-    /// Takes all that belongs to the saved data besides its services. `taken`: the data's time.
+    /// Takes over all of a saved project besides its services, above all which jobs and hooks have
+    /// worked on its data. The record must have the saved services already. `taken`: the data's
+    /// time.
     pub(super) fn take_progress(&mut self, saved: SavedProject, taken: LogTime) {
         // The jobs and hooks that have worked on this data do not run again. All others do.
         self.completed.clear();
         self.continuity.completed_at.clear();
         self.daily.hooks.clear();
         for service in &self.services {
-            // The times of an imported point may be those of another log.
+            // No time may be later than `taken`: an imported point can have the times of another
+            // log.
             if let Some(at) = saved.completed.get(&service.name) {
                 self.completed.push(service.version());
                 self.continuity.completed_at.insert(service.version(), taken.min(*at));

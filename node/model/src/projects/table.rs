@@ -34,9 +34,10 @@ impl<'a> Surroundings<'a> {
     }
 
     /// Whether a data job works on the runs with volumes, so that the project must not change them.
-    /// Since release 0.26.0, a job leaves them to the planner while it waits for their start.
-    pub(super) fn has_job(&self, name: &SessionId) -> bool {
-        self.data_job(name).is_some_and(|job| self.level < FormatLevel::V0_26 || !job.awaits_start())
+    /// Since release 0.26.0, a data job leaves them to the planner while it waits for their start.
+    pub(super) fn has_active_data_job(&self, name: &SessionId) -> bool {
+        self.data_job(name)
+            .is_some_and(|data_job| self.level < FormatLevel::V0_26 || !data_job.awaits_start())
     }
 
     /// Returns the container with the names that restores have given to the project's volumes.
@@ -85,6 +86,7 @@ impl Projects {
             return Err(invalid("the project belongs to another partition"));
         }
 
+        // The change may remove the containers whose exit codes tell what has completed.
         self.note_completed(&name, around.operations, around.level, around.occasion.now);
         let reply = self.apply_change(around, &name, change)?;
 
@@ -93,10 +95,12 @@ impl Projects {
         {
             project.unpin_disposable_paths();
         }
+        // The change may have added an empty map of releases, which the table must not keep.
         self.releases.retain(|_, releases| !releases.is_empty());
         Ok(reply)
     }
 
+    /// Carries out one change of the project `name`, and returns the command's reply.
     fn apply_change(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -108,7 +112,7 @@ impl Projects {
             ProjectChange::Remove { forgets_data } => self.remove(around, name, forgets_data),
             ProjectChange::Steps { edits, steps } => self.apply_steps(around, name, edits, steps),
             ProjectChange::Daily(change) => self.change_daily(around, name, *change),
-            ProjectChange::Stage { job, project } => self.stage(around, name, job, *project),
+            ProjectChange::Stage { job: data_job, project } => self.stage(around, name, data_job, *project),
             ProjectChange::Part { removed, parting } => self.give_up_data(around, name, removed, &parting),
             ProjectChange::Spots { node, reports } => {
                 let project = self.known_mut(name)?;
@@ -128,6 +132,7 @@ impl Projects {
             }
             ProjectChange::LeavePaths => {
                 let project = self.known_mut(name)?;
+                // No host is given, so the planner chooses one.
                 project.follow_paths(None);
                 Ok(project.revision)
             }
@@ -135,7 +140,7 @@ impl Projects {
     }
 
     /// Begins `down`: the project wants no services any more, so the planner removes its
-    /// containers.
+    /// containers. `forgets_data`: the record also forgets where the data is.
     fn remove(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -154,7 +159,7 @@ impl Projects {
         project.previous = None;
         project.standby = None;
         project.trials.clear();
-        project.begin_anew(around);
+        project.stop_expecting_old_volumes(around);
         project.completed.clear();
         project.scaled.clear();
 
@@ -162,6 +167,7 @@ impl Projects {
         project.cancel_one_offs(around, |_| true);
         let one_offs = std::mem::take(&mut project.daily.one_offs);
         *project.daily = Daily { one_offs, ..Daily::default() };
+        // No services are left, so this drops the schedules and results of all jobs.
         project.note_jobs(&[], around.occasion.unix_ms);
 
         if forgets_data {
@@ -172,7 +178,8 @@ impl Projects {
         Ok(revision)
     }
 
-    /// Takes the leader's steps. They may end a deploy, or a removal.
+    /// Takes the steps that the leader has planned for the record as of `edits`. If they end a
+    /// deploy, the history notes that. If they end a removal, the record may be dropped.
     fn apply_steps(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -196,6 +203,8 @@ impl Projects {
         Ok(revision)
     }
 
+    /// Applies a change that is no deploy, such as `stop`, `start`, `run` or following a
+    /// repository.
     fn change_daily(
         &mut self,
         around: &mut Surroundings<'_>,
@@ -238,8 +247,8 @@ impl Projects {
         }
     }
 
-    /// Everything that has a scaling policy, or had one: plain runs, and a stand-in for each
-    /// service.
+    /// What the scaler looks at: the runs outside projects and the services that have been given a
+    /// scaling policy or a size. A service appears as one run, its [`Project::stand_in`].
     pub fn scaled_runs(&self, operations: &Operations) -> Vec<Kept> {
         let mut scaled = Vec::from_iter(operations.kept().filter(|run| run.scaling.is_some()).cloned());
         for project in self.all().filter(|project| !project.scaled.is_empty()) {
@@ -249,8 +258,9 @@ impl Projects {
         scaled
     }
 
-    /// Like [`Operations::scale`], for the service that `run` stands for. `None`: it stands for no
-    /// service.
+    /// Like [`Operations::scale`], if `run` is a run of a service or its [`Project::stand_in`].
+    /// `None`: it is neither. The list of nodes is always empty, since the planner removes surplus
+    /// containers later.
     pub(crate) fn scale(
         &mut self,
         operations: &Operations,
@@ -259,7 +269,8 @@ impl Projects {
         now: LogTime,
         unix_ms: u64,
     ) -> Option<Result<Vec<NodeId>, ScaleError>> {
-        // A service has a stand-in only once it has been scaled. Until then a real run names it.
+        // A stand-in has an id of its own only once its service has been scaled. Until then the id
+        // of a real run names the service.
         let scaled = self.scaled_runs(operations).into_iter().find(|scaled| scaled.run == run);
         let named = scaled.or(operations.kept_run(run).cloned())?;
         let project = self.get_mut(&named.session)?;
@@ -314,7 +325,8 @@ impl Projects {
         Self { records, ..Self::default() }
     }
 
-    /// Updates a project after a job of its session, which may have replaced runs.
+    /// Brings a project's stores (its anonymous volumes and folders with data) in line with its
+    /// runs after a data job, which may have replaced those.
     pub(crate) fn follow_session(
         &mut self,
         name: &SessionId,
@@ -331,7 +343,8 @@ impl Projects {
         self.was_used
     }
 
-    /// Answers a read with the project and all that its plan depends on.
+    /// Answers a read with the project and all that its plan depends on. `None`: there is no such
+    /// project.
     pub(crate) fn answer(
         &self,
         now: LogTime,
@@ -349,23 +362,28 @@ impl Projects {
             }
         };
         let session = sessions.get(&project.name);
-        let job = session.and_then(|session| session.job.as_ref());
+        let data_job = session.and_then(|session| session.job.as_ref());
 
-        // Nodes before release 0.16.0 cannot decode the holders. They cannot decode a record with
-        // a continuity either, so such a record shows that none of them is left.
+        // Holders are the nodes that have the newest recovery point. Nodes before release 0.16.0
+        // cannot decode them, nor a record whose `continuity` is set. So such a record shows that
+        // no old node is left.
         let can_send_holders = *project.continuity != Continuity::default();
         let holders: Vec<NodeId> = match session.and_then(|session| session.newest()) {
             Some(point) if can_send_holders => point.complete().collect(),
             _ => Vec::new(),
         };
 
+        // A data job that waits for the start leaves the runs to the planner, but only if its
+        // switch has begun a startup. Switches before release 0.26.0 have not.
+        let has_job = data_job.is_some_and(|data_job| project.startup.is_none() || !data_job.awaits_start());
+
         Some(ProjectInfo {
             project: project.clone(),
             runs: operations.of_project(&project.name).cloned().collect(),
             holders: holders.into(),
-            has_job: job.is_some_and(|job| project.startup.is_none() || !job.awaits_start()),
+            has_job,
             one_offs: Vec::from_iter(operations.one_offs_of(&project.name).cloned()).into(),
-            is_held: job.is_some_and(|job| job.holds_runs),
+            is_held: data_job.is_some_and(|data_job| data_job.holds_runs),
             now,
         })
     }

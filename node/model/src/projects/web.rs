@@ -82,16 +82,19 @@ fn is_above(shorter: &Route, route: &Route) -> bool {
 }
 
 impl Project {
-    /// A service that a deploy adds takes no requests from another one until one of its containers
-    /// has passed the health gate. Removes such routes from `all`.
+    /// Keeps a service that a deploy adds from taking requests away from an old service too early.
+    /// Until one of its containers has passed the health gate, removes from `all` those of its
+    /// routes that an old service still answers.
     pub(super) fn withhold_new_routes(&self, all: &mut [ServiceRoutes], runs: &[&Kept]) {
         let old_services = match (self.phase, &self.previous) {
             (Phase::Deploying, Some(previous)) => previous,
+            // A rollback has made the old services the goal again.
             (Phase::RollingBack, _) => &self.services,
             _ => return,
         };
         let is_old = |name: &str| old_services.iter().any(|service| service.name == name);
 
+        // `admitted` lists the containers that may get connections.
         let serving = all.iter().filter(|service| is_old(&service.name) && !service.admitted.is_empty());
         let served = Vec::from_iter(serving.flat_map(|service| service.web.routes.clone()));
         let is_served_meanwhile = |route: &Route| {
@@ -114,7 +117,8 @@ impl Project {
         runs.iter().any(|run| run.is_of(service) && run.wanted_ids().any(is_proven))
     }
 
-    /// `serving`: the version of a service whose routes apply.
+    /// What hosts must know to route HTTP requests to a service. `serving`: the version of the
+    /// service whose routes apply.
     pub(super) fn web_routes(&self, serving: &Service, runs: &[&Kept]) -> WebRoutes {
         if serving.web.routes.is_empty() {
             return WebRoutes::default();
@@ -127,7 +131,8 @@ impl Project {
         }
     }
 
-    /// The value of [`WebRoutes::canary`], while the service's canary is on trial.
+    /// The node of a service's canary, the sub-operation that has started it, and its percent of
+    /// the clients. `None`: no canary of the service is being tested.
     fn canary_route(&self, service: &str, runs: &[&Kept]) -> Option<(NodeId, SubOperationId, u8)> {
         let canary = self.canaries.get(service)?;
         if self.phase != Phase::Deploying || !self.trials.contains_key(&canary.copy) {
