@@ -68,6 +68,7 @@ impl Projects {
         skews_ms.push(own_skew_ms);
         skews_ms.sort_unstable();
         let median_ms = skews_ms[(skews_ms.len() - 1) / 2];
+        // A small difference is drift or an error of the measurement, so the own clock will do.
         Some(if median_ms.unsigned_abs() > JUMP_MS {
             own_ms.saturating_add_signed(median_ms)
         } else {

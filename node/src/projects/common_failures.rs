@@ -24,13 +24,14 @@ fn is_common(own: SubOperationId, others: &[SubOperationId], failing: &Failing) 
 
 impl Projects {
     /// Whether the last health checks of the service's other containers have failed too, so that a
-    /// restart would not help. False if the group or a living host does not answer.
+    /// restart of the unhealthy container `origin` would not help. False if it is the only one, has
+    /// been unhealthy for long, or the group or a living host does not answer.
     pub(crate) async fn do_all_fail(self: Arc<Self>, project: String, origin: Origin) -> bool {
         let core = &self.parts.core;
         let Ok(name) = project.parse() else { return false };
         let Ok(Some(info)) = self.router.project(&name).await else { return false };
 
-        // The other running containers of the same run, and their hosts.
+        // The other running containers of the same version of the service, and their hosts.
         let own_run = info.runs.iter().filter(|run| origin.kept.is_some_and(|copy| copy.run == run.run));
         let siblings = own_run.flat_map(|run| &run.copies).filter(|copy| {
             copy.part != origin.sub && matches!(copy.state, CopyState::Up { .. }) && core.is_alive(copy.node)

@@ -52,7 +52,7 @@ struct FleetView {
 
 /// What a plan was made from. While this stays the same, a new plan would be the same.
 #[derive(Clone, Copy, PartialEq)]
-struct Basis {
+struct PlanInputs {
     /// The state of the project's group.
     work: WorkVersion,
     /// [`Memory::fleet_changes`].
@@ -63,23 +63,23 @@ struct Basis {
 struct LedGroup {
     id: GroupId,
     replica: PartitionReplica,
-    basis: Basis,
+    inputs: PlanInputs,
 }
 
 /// What the controller knows about a project. A project without an entry needs a new plan.
 enum Activity {
     /// A task works on the project.
     Running,
-    /// The project has nothing to do while `basis` stays the same, and before `until`.
-    Idle { basis: Basis, until: Option<Instant> },
+    /// The project has nothing to do while `inputs` stays the same, and before `until`.
+    Idle { inputs: PlanInputs, until: Option<Instant> },
 }
 
 type Activities = Arc<Mutex<BTreeMap<SessionId, Activity>>>;
 
-/// No project has anything to do while the led groups and their bases stay the same, and before
+/// No project has anything to do while the led groups and their inputs stay the same, and before
 /// `until`. A pass then need not look at each project.
 struct AllIdle {
-    bases: BTreeMap<GroupId, Basis>,
+    inputs: BTreeMap<GroupId, PlanInputs>,
     until: Option<Instant>,
 }
 
@@ -106,8 +106,8 @@ struct Memory {
 }
 
 impl Activity {
-    fn is_idle_at(&self, present: Basis) -> bool {
-        matches!(self, Self::Idle { basis, until } if *basis == present && is_before(*until))
+    fn is_idle_at(&self, present: PlanInputs) -> bool {
+        matches!(self, Self::Idle { inputs, until } if *inputs == present && is_before(*until))
     }
 
     fn idle_until(&self) -> Option<Instant> {
@@ -120,12 +120,12 @@ impl Activity {
 
 impl AllIdle {
     fn still_holds(&self, groups: &[LedGroup]) -> bool {
-        self.bases == bases_of(groups) && is_before(self.until)
+        self.inputs == inputs_of(groups) && is_before(self.until)
     }
 }
 
-fn bases_of(groups: &[LedGroup]) -> BTreeMap<GroupId, Basis> {
-    groups.iter().map(|group| (group.id, group.basis)).collect()
+fn inputs_of(groups: &[LedGroup]) -> BTreeMap<GroupId, PlanInputs> {
+    groups.iter().map(|group| (group.id, group.inputs)).collect()
 }
 
 /// Whether a deadline has not come yet. `None` never comes.
@@ -138,7 +138,7 @@ fn has_had_projects(replica: &PartitionReplica) -> bool {
 }
 
 impl Projects {
-    /// Makes one pass after another. Never returns.
+    /// The controller's loop: makes one pass over the projects after another. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let replicas = &self.parts.replicas;
         let mut memory = Memory::default();
@@ -174,10 +174,12 @@ impl Projects {
             self.member_ids().into_iter().partition(|node| core.peer_state(*node) == PeerState::Alive);
         alive.sort_unstable();
         self.ask_proxies(&silent);
+        // The fleet may give up a silent host at any moment, so passes come often until it has.
         let may_lose_a_host = silent.iter().any(|node| outages.get(node) != Some(&NodeOutage::Gone));
 
         let fleet = Arc::new(FleetView { control_version, outages, silent, neighbours: self.neighbours() });
         if fleet != memory.fleet {
+            // This makes the last plans of all idle projects out of date.
             memory.fleet_changes += 1;
         }
         memory.fleet = fleet;
@@ -189,9 +191,14 @@ impl Projects {
         for (id, replica) in led {
             memory.publishers.entry(id).or_default().publish(self, id, &replica, &alive);
             let work = replica.with_state(PartitionState::work_version);
-            groups.push(LedGroup { id, replica, basis: Basis { work, fleet_changes: memory.fleet_changes } });
+            groups.push(LedGroup {
+                id,
+                replica,
+                inputs: PlanInputs { work, fleet_changes: memory.fleet_changes },
+            });
         }
 
+        // While nothing has changed since all projects were idle, none needs a look.
         let is_still_idle = memory.all_idle.as_ref().is_some_and(|idle| idle.still_holds(&groups));
         if !is_still_idle {
             memory.all_idle = self.start_tasks(&groups, memory);
@@ -199,7 +206,8 @@ impl Projects {
         if may_lose_a_host || memory.all_idle.is_none() { BUSY_INTERVAL } else { IDLE_INTERVAL }
     }
 
-    /// Starts a task for each project that may have a step and has no task. `Some`: all are idle.
+    /// Starts a task for each project that may have a step and has no task. Returns `Some`, with
+    /// how long that holds, if all projects are idle, and `None` if any has a task.
     fn start_tasks(self: &Arc<Self>, groups: &[LedGroup], memory: &Memory) -> Option<AllIdle> {
         let activities = &memory.activities;
         let mut all_names = BTreeSet::new();
@@ -211,12 +219,13 @@ impl Projects {
             let mut names = self.projects_to_drive(&group.replica);
             all_names.extend(names.clone());
             names.retain(|name| {
-                !activities.lock().get(name).is_some_and(|known| known.is_idle_at(group.basis))
+                !activities.lock().get(name).is_some_and(|known| known.is_idle_at(group.inputs))
             });
             is_busy |= !names.is_empty();
 
             for name in names {
                 let before = activities.lock().insert(name.clone(), Activity::Running);
+                // Its task from an earlier pass has not ended.
                 if matches!(before, Some(Activity::Running)) {
                     continue;
                 }
@@ -232,7 +241,7 @@ impl Projects {
             return None;
         }
         let until = activities.values().filter_map(Activity::idle_until).min();
-        Some(AllIdle { bases: bases_of(groups), until })
+        Some(AllIdle { inputs: inputs_of(groups), until })
     }
 
     /// The projects of a group, except those that a rebuild of the fleet keeps from starting.
@@ -247,7 +256,7 @@ impl Projects {
     fn start_task(self: &Arc<Self>, name: SessionId, group: &LedGroup, hosts: Arc<Hosts>, memory: &Memory) {
         let this = Arc::clone(self);
         let replica = group.replica.clone();
-        let basis = group.basis;
+        let inputs = group.inputs;
         let activities = Arc::clone(&memory.activities);
         let fleet = Arc::clone(&memory.fleet);
         let hurry = Arc::clone(&memory.pacing.hurry);
@@ -255,7 +264,8 @@ impl Projects {
         Runtime::run_task("advance a project", async move {
             let progress = Box::pin(this.advance(&replica, &name, &hosts, &fleet.outages)).await;
             match progress {
-                Progress::Idle { until } => activities.lock().insert(name, Activity::Idle { basis, until }),
+                Progress::Idle { until } => activities.lock().insert(name, Activity::Idle { inputs, until }),
+                // Without an entry, the project is planned again in the next pass.
                 Progress::Waits | Progress::CanGoOn => activities.lock().remove(&name),
             };
             if matches!(progress, Progress::CanGoOn) {
@@ -264,7 +274,7 @@ impl Projects {
         });
     }
 
-    /// Plans a project, and takes the next steps.
+    /// Plans a project, and takes the next steps. The result says when it needs its next plan.
     async fn advance(
         &self,
         replica: &PartitionReplica,
@@ -289,8 +299,9 @@ impl Projects {
         progress
     }
 
-    /// Does all that a plan asks for, except its preparations. `hosts` and `outages` are those with
-    /// which the plan was made.
+    /// Does all that a plan asks for, except fetching images and files. If it has no steps, deploys
+    /// new values of the project's secrets instead, if there are any. `hosts` and `outages` are
+    /// those with which the plan was made.
     async fn carry_out(
         &self,
         replica: &PartitionReplica,
@@ -357,6 +368,7 @@ impl Projects {
     /// Whether the hosts that were gone for a plan still are, once a majority has answered. To a
     /// leader that is cut off, all hosts seem gone, and its steps would reach its successor later.
     async fn confirms_outages(&self, replica: &PartitionReplica, outages: &Outages) -> bool {
+        // Outages are ordered by severity. These are the members that do not answer at all.
         let mut gone = outages.clone();
         gone.retain(|node, outage| *outage >= NodeOutage::Silent && self.is_member(*node));
         if gone.is_empty() {
@@ -371,11 +383,14 @@ impl Projects {
         is_confirmed && is_connected && are_still_gone
     }
 
-    /// A deploy of the same services, if one of their secrets has a new value.
+    /// A deploy of the same services with the present values of their secrets. `None`: no secret
+    /// has a new value, or a deploy is under way.
     fn deploy_for_new_secrets(&self, project: &Project) -> Option<Deployment> {
         let core = &self.parts.core;
         core.group.with_state(|state| {
             let mut services = project.with_new_secrets(&state.secrets)?;
+            // Unchanged secrets keep their encrypted bytes, so that only the services with a new
+            // value get a new version.
             keep_sealed(state, &mut services, project);
             set_versions(&mut services);
 
@@ -410,10 +425,12 @@ impl Projects {
         for node in nodes_that_lose_containers(before, steps) {
             // A copy that has no node yet has the id 0.
             if node != NodeId(0) && core.is_alive(node) {
+                // The empty list only makes the node reconcile at once.
                 expected.tell(transport, core.me, node, Vec::new());
             }
         }
 
+        // The hosts of the new containers are offered the sub-operations that start them.
         let copies = after.iter().flat_map(|info| info.all_runs()).flat_map(|run| &run.copies);
         for copy in copies.filter(|copy| copy.state == CopyState::Starting) {
             offers.send(transport, copy.node, vec![Offer { sub: copy.part, wait_ms: 0, pool: Pool::Short }]);
@@ -421,7 +438,8 @@ impl Projects {
     }
 }
 
-/// Where a project stands whose plan has no steps. Pauses first if the project has to wait.
+/// After a plan without steps, tells when the project needs its next plan. Pauses first if the
+/// project has to wait.
 async fn progress_without_steps(plan: &Plan, planned_at: Instant) -> Progress {
     if plan.is_idle {
         let until = plan.wake_in_ms.map(|ms| planned_at + Duration::from_millis(ms).min(SLEEP_MAX));

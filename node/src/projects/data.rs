@@ -19,10 +19,12 @@ fn leaves_its_host(info: &ProjectInfo, steps: &[Step]) -> bool {
     info.project.pins().is_empty() && matches!(steps.first(), Some(Step::Move(_)))
 }
 
-/// The hosts whose latest writes could make these steps wrong.
+/// The hosts that must report their containers' writes before these steps are taken, since data
+/// that is not on record yet could make the steps wrong.
 fn concerned_hosts(info: &ProjectInfo, steps: &[Step]) -> BTreeSet<NodeId> {
     let project = &info.project;
     let leaves = leaves_its_host(info, steps);
+    // A project that is being removed has no services.
     let changes_services = project.phase.is_rolling() || project.services.is_empty();
     let host_of = |step: &Step| match step {
         Step::Move(_) if leaves => project.home,
@@ -54,6 +56,7 @@ impl Projects {
         steps: &[Step],
     ) -> bool {
         let mut nodes = concerned_hosts(info, steps);
+        // Release 0.14 lacks the request, and an unreachable host must not hold up the steps.
         nodes.retain(|node| {
             hosts.know_0_15 && !matches!(hosts.state(*node), HostState::Lost | HostState::Silent)
         });
@@ -83,6 +86,7 @@ impl Projects {
             // A task of its own, since the stop may outlast the request. If the project then stays
             // on this host, the reconciler starts the container again.
             Runtime::run_task("let a container write its data", async move {
+                // The reservation keeps the reconciler from starting the container meanwhile.
                 let Some(_reserved) = expected.reserve(&container) else { return };
                 let stopped = engine.stop(&container, None).await;
                 expected.was_stopped(&container);

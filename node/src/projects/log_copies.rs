@@ -48,6 +48,8 @@ impl Projects {
         }
     }
 
+    /// Sends the output that is new since the last round to each container's *holder*: the other
+    /// host that stores a copy of its log. Updates `sent` with what the holders have confirmed.
     async fn copy_new_lines(&self, sent: &mut Sent) {
         let core = &self.parts.core;
         let mut others = BTreeSet::from_iter(self.member_ids());
@@ -60,6 +62,7 @@ impl Projects {
         let last_lines = sent.iter().map(|(id, copy)| (id.clone(), copy.last_line_ns)).collect();
         let mut logs = self.parts.hosting.unsent_logs(&last_lines).await;
         let containers = BTreeSet::from_iter(logs.iter().map(|log| &log.id));
+        // `logs` has an entry for each container here, also without new lines. The others are gone.
         sent.retain(|id, _| containers.contains(id));
         logs.retain(|log| !log.lines.is_empty());
 

@@ -127,8 +127,10 @@ impl Projects {
     }
 
     /// The services of a group that lack containers or have outdated ones, as `project/service`.
+    /// The result is cached until the group's work changes, or one of its hosts fails or returns.
     pub(crate) fn short_services(&self, group: GroupId, state: &PartitionState) -> Arc<Vec<String>> {
         let operations = state.operations();
+        // The failed nodes among those that have containers of this group.
         let mut down =
             BTreeSet::from_iter(operations.kept().flat_map(|run| &run.copies).map(|copy| copy.node));
         down.retain(|node| !self.parts.core.is_alive(*node));
@@ -182,10 +184,13 @@ impl Projects {
             ..Hosts::default()
         };
 
+        // The unfinished sub-operations of each node, which count as its load.
         let open = open_parts(core, &self.parts.replicas);
         core.group.with_state(|control| {
             for node in control.membership.members() {
                 let state = self.state_of(node, outages);
+                // Why the node gets no new containers. The planner needs a reason for each host
+                // that is not ready.
                 let mut unable = unable(core.peer_state(node.id), node, false);
                 if unable.is_none() && state != HostState::Ready {
                     unable = Some(Ineligible::Away("does not respond".to_owned()));
@@ -218,6 +223,7 @@ impl Projects {
             .with_state(|state| state.membership.get(node).is_some_and(|record| record.standing.is_member()))
     }
 
+    /// What a member can do for projects, given its outage, if it has one.
     fn state_of(&self, node: &NodeRecord, outages: &Outages) -> HostState {
         match outages.get(&node.id) {
             // A host counts as silent at once, although its silence becomes an outage only later.
@@ -225,6 +231,7 @@ impl Projects {
                 HostState::Silent
             }
             Some(outage) => outage.host_state(),
+            // It answers, but takes no new work for another reason.
             None if unable(PeerState::Alive, node, false).is_some() => HostState::Closed,
             None => HostState::Ready,
         }
@@ -247,6 +254,7 @@ impl Projects {
             shares_a_network.then(|| Hosts { projects: Arc::clone(neighbours.all()), ..hosts.clone() });
         let hosts = with_projects.as_ref().unwrap_or(hosts);
 
+        // Answers can make the next plan depend on further hosts. No host is asked twice.
         let mut planned = plan(info, hosts, seen);
         let mut asked = Vec::new();
         for _ in 0..ROUNDS_MAX {

@@ -35,6 +35,8 @@ impl Pacing {
     /// as the limit on early passes allows.
     pub(super) async fn until_due(&mut self, interval: Duration, new_work: impl Future<Output = ()>) {
         let early = async {
+            // Each early pass adds `EARLY_INTERVAL` to a debt that time pays off. While the debt
+            // leaves no room for another early pass, wake-ups wait.
             let owed = self.rested_at.map_or(Duration::ZERO, |at| at - Instant::now());
             if let Some(pause) = owed.checked_sub(EARLY_INTERVAL * (EARLY_IN_A_ROW - 1)) {
                 Runtime::sleep(pause).await;
@@ -55,7 +57,8 @@ impl Pacing {
     }
 }
 
-/// The states of the groups with projects that this node leads.
+/// For each group that this node leads and that has ever had a project: the version of its work,
+/// which writes of keys do not change.
 pub(super) fn led_work(replicas: &Replicas) -> Vec<(GroupId, WorkVersion)> {
     let version = |state: &PartitionState| state.projects().was_used().then(|| state.work_version());
     replicas
@@ -79,6 +82,7 @@ pub(super) async fn until_new_work(replicas: &Replicas, known: &[(GroupId, WorkV
             // This node leads no group.
             return std::future::pending().await;
         }
+        // The change was no work, but a write of keys, for example. More of those may follow.
         if led_work(replicas) == known {
             Runtime::sleep(KEYS_PAUSE).await;
         }

@@ -71,7 +71,7 @@ fn routes_of(state: &PartitionState, level: FormatLevel) -> Vec<ProjectRoutes> {
 impl Publisher {
     /// Begins to send the present routes to the nodes that lack them, and returns at once.
     ///
-    /// `alive` has the members that may answer, in order. The others get all routes again when they
+    /// `alive` has the members that may answer, sorted. The others get all routes again when they
     /// return.
     pub(super) fn publish(
         &mut self,
@@ -83,7 +83,8 @@ impl Publisher {
         let level = projects.parts.core.formats.agreed();
         let source = Source { work: replica.with_state(PartitionState::work_version), level };
         let is_stale = self.source.replace(source) != Some(source);
-        // The age must be of the same state as the routes: receivers refuse older routes by it.
+        // The age orders the states of the group, and receivers refuse older routes by it. So it
+        // must be read together with the routes.
         let (age, fresh_routes) =
             replica.with_state(|state| (state.age(), is_stale.then(|| routes_of(state, level))));
         if let Some(routes) = fresh_routes
@@ -97,6 +98,7 @@ impl Publisher {
         deliveries.retain(|node, delivery| delivery.is_sending || alive.binary_search(node).is_ok());
         for node in alive.iter().copied() {
             let delivery = deliveries.entry(node).or_default();
+            // The generation counts the changes of the routes.
             let is_up_to_date =
                 delivery.confirmed.as_ref().is_some_and(|has| has.generation == self.generation);
             if delivery.is_sending || is_up_to_date {

@@ -44,6 +44,7 @@ impl Projects {
     /// [`Self::resolve_on`] finds.
     pub(crate) async fn resolve(&self, node: NodeId, image: ImageReference, asks_registry: bool) -> Resolved {
         let layers = self.layers();
+        // A pushed image is the fleet's own, so no engine or registry is asked about it.
         let pinned = layers.pushed(&image).unwrap_or_else(|| image.clone());
         match (layers.origin_of(&pinned), pinned.digest()) {
             (Some(ImageOrigin::Pushed(_)), Some(digest)) => Resolved::of(Ok(digest.to_owned())),
@@ -58,6 +59,7 @@ impl Projects {
             return self.resolve(node, image, true).await;
         }
 
+        // Checks of one tag share one cell, so only the first of them asks Docker Hub.
         let answer = {
             let mut lookups = self.recent_answers.lookups.lock();
             lookups.retain(|_, lookup| lookup.began.elapsed() < SHARED_FOR);
@@ -94,8 +96,8 @@ impl Projects {
         let local = engine.inspect_image(image).await.ok().flatten();
 
         // Docker's two image stores give one image different ids, and a new id would replace the
-        // image's containers. So if a deploy has recorded the image under its digest, that stays
-        // its id.
+        // image's containers. So if a deploy has found the image on a host and recorded it under
+        // its digest, that stays its id.
         let is_recorded_id = |digest: &str| {
             let pinned = image.with_digest(digest);
             pinned.is_ok_and(|pinned| self.layers().origin_of(&pinned) == Some(ImageOrigin::Found))
@@ -105,11 +107,13 @@ impl Projects {
             _ => local.id.clone(),
         });
         if !asks_registry {
+            // The error is empty if the engine lacks the image, or knows no digest for it.
             let digest = local.and_then(|local| local.digest).ok_or_else(String::new);
             return Resolved { local_id, ..Resolved::of(digest) };
         }
 
         let answer = Runtime::timeout(LOOKUP_TIMEOUT, allowed(core, engine, image).digest_of(image)).await;
+        // Only releases since 0.28 know this flag.
         let is_denied = matches!(answer, Ok(Err(EngineError::Denied { .. })))
             && core.formats.agreed() >= FormatLevel::V0_28;
         let digest = match answer {
@@ -119,7 +123,8 @@ impl Projects {
         Resolved { digest, is_denied: is_denied.into(), local_id }
     }
 
-    /// Answers [`Call::IsSameImage`]. Only a definite answer is remembered.
+    /// Answers [`Call::IsSameImage`] with this host's engine; false if it cannot tell in time. Only
+    /// a definite answer is remembered.
     pub(super) async fn is_same_image_here(&self, old: ImageReference, new: ImageReference) -> bool {
         let pair = [old, new];
         if let Some(known) = self.recent_answers.comparisons.lock().get(&pair) {
@@ -144,11 +149,13 @@ impl Projects {
     async fn compare_images(&self, [old, new]: &[ImageReference; 2]) -> Option<bool> {
         let core = &self.parts.core;
         let engine = core.engine.as_ref()?;
+        // The fleet's policy forbids the pull.
         if core.blocks(new).is_some() {
             return None;
         }
         let engine = allowed(core, engine, new);
         let before = engine.inspect_image(old).await.ok()??;
+        // With a single platform, another digest is another image.
         if !engine.has_several_platforms(new).await.ok()? {
             return Some(false);
         }
@@ -166,8 +173,9 @@ impl Projects {
         };
         let pulled = pulled.ok()?;
 
-        // In the classic store, the id stands for all settings of the platform's image. In the
-        // other store it is only the digest again.
+        // In Docker's classic image store, the id stands for the layers and settings of the
+        // platform's image. In the containerd store it is only the digest again, so those are
+        // compared.
         let is_classic_store = Some(before.id.as_str()) != old.digest();
         if is_classic_store {
             return Some(pulled.id == before.id);

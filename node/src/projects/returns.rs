@@ -37,7 +37,8 @@ impl Projects {
         !has_engine || !core.is_alive(node)
     }
 
-    /// Notes which hosts with containers are away now. Call it every 2 s.
+    /// Notes which hosts with containers are away now, so that they are asked about their services
+    /// when they return. Call it every 2 s.
     pub(crate) fn note_absences(&self) {
         let now = Instant::now();
         let mut hosts = self.parts.hosting.routed_hosts();
@@ -53,8 +54,8 @@ impl Projects {
         last_away.extend(hosts.into_iter().map(|node| (node, now)));
     }
 
-    /// The services that are down on each of the hosts that have returned last. `None`: that host
-    /// does not tell.
+    /// Asks the hosts that have just returned from an absence which of their services are down. If
+    /// there are many, only the latest are asked. `None`: that host does not tell.
     pub(crate) async fn down_after_returns(&self) -> Vec<(NodeId, Option<ServiceNames>)> {
         if self.parts.core.formats.agreed() < FormatLevel::V0_16 {
             return Vec::new();

@@ -17,7 +17,8 @@ impl Projects {
             && self.parts.presence.silent_for(node).is_some_and(|time| time < PROCESS_AWAY_MAX)
     }
 
-    /// Begins to ask the proxies of these members. Returns at once.
+    /// Starts a task for each of these silent members that keeps asking its proxy, unless one runs
+    /// already. An answer shows that only the node's process is away, and its host lives.
     pub(super) fn ask_proxies(self: &Arc<Self>, silent: &[NodeId]) {
         for node in silent.iter().copied().filter(|node| self.is_worth_asking(*node)) {
             let is_new = self.asked_proxies.lock().insert(node);

@@ -24,15 +24,15 @@ const ANSWERS_MAX: usize = 8_192;
 
 /// What a survey was taken for. A change of it makes the next survey due at once.
 #[derive(PartialEq, Eq)]
-struct Basis {
+struct SurveyInputs {
     revision: u64,
     home: Option<NodeId>,
-    hosts: usize,
+    host_count: usize,
 }
 
 /// The last survey of a project that is on record.
 struct LastSurvey {
-    basis: Basis,
+    inputs: SurveyInputs,
     recorded: Instant,
 }
 
@@ -45,7 +45,8 @@ fn needs_surveys(project: &Project) -> bool {
 }
 
 impl Projects {
-    /// Keeps the surveys in the groups that this node leads up to date. Never returns.
+    /// Keeps the surveys (which hosts have a project's absolute paths) up to date, in the groups
+    /// that this node leads. Never returns.
     pub(crate) async fn keep_surveys(self: Arc<Self>) {
         let mut last_surveys: BTreeMap<SessionId, LastSurvey> = BTreeMap::new();
         loop {
@@ -56,25 +57,27 @@ impl Projects {
                 continue;
             }
 
-            let hosts = self.living_members().len();
-            let interval = SURVEY_INTERVAL.max(Duration::from_secs(hosts as u64));
+            let host_count = self.living_members().len();
+            let interval = SURVEY_INTERVAL.max(Duration::from_secs(host_count as u64));
             for info in infos {
                 let name = info.project.name.clone();
-                let basis = Basis { revision: info.project.revision, home: info.project.home, hosts };
+                let inputs =
+                    SurveyInputs { revision: info.project.revision, home: info.project.home, host_count };
                 let is_fresh = last_surveys
                     .get(&name)
-                    .is_some_and(|last| last.basis == basis && last.recorded.elapsed() < interval);
+                    .is_some_and(|last| last.inputs == inputs && last.recorded.elapsed() < interval);
                 if is_fresh {
                     continue;
                 }
                 let survey = self.survey_hosts(&info).await;
                 if self.record_survey(&info.project, survey).await {
-                    last_surveys.insert(name, LastSurvey { basis, recorded: Instant::now() });
+                    last_surveys.insert(name, LastSurvey { inputs, recorded: Instant::now() });
                 }
             }
         }
     }
 
+    /// The projects that need a survey of their absolute paths, in the groups that this node leads.
     fn led_projects_with_surveys(&self) -> Vec<ProjectInfo> {
         let mut infos = Vec::new();
         for (_, replica) in self.parts.replicas.led() {
@@ -121,15 +124,16 @@ impl Projects {
         answers.collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 
-    /// The survey of a project as of now. A host that does not answer keeps its entries from the
-    /// record.
+    /// Asks the hosts about a project's absolute paths, and returns the updated survey. A host that
+    /// does not answer keeps its entries from the record.
     pub(crate) async fn survey_hosts(&self, info: &ProjectInfo) -> HostSurvey {
         let project = &*info.project;
         if !needs_surveys(project) || !self.knows_surveys() {
             return HostSurvey::clone(&project.survey);
         }
 
-        // The hosts that have the project or its data matter most.
+        // If not all hosts can be asked, these come first: the project's host, its standby, and the
+        // hosts with its newest recovery point or its containers.
         let mut first = Vec::from_iter(project.intended_home());
         first.extend(project.standby.map(|standby| standby.node));
         first.extend(info.holders.iter());
@@ -155,9 +159,10 @@ impl Projects {
         self.ask(home, Call::ForeignVolumes { project: project.name.to_string(), networks }).await?
     }
 
-    /// Proposes the survey if it differs from the record. Returns whether the record has it. The
-    /// command also frees a project from the paths with `backup: false` that an earlier release has
-    /// pinned.
+    /// Proposes the survey if it differs from the record. Returns whether the record has it.
+    ///
+    /// It also proposes an unchanged survey if paths with `backup: false` still tie the project to
+    /// a host, as an earlier release has recorded them: the command frees the project from those.
     pub(crate) async fn record_survey(&self, project: &Project, survey: HostSurvey) -> bool {
         if !self.knows_surveys() {
             return false;

@@ -13,8 +13,8 @@ fn per_mille(errors: u64, answered: u64) -> u64 {
     errors * 1_000 / answered.max(1)
 }
 
-/// The canary in its next step if the time of the present one is over, or else as it is. `total`:
-/// the requests that its container has had.
+/// Moves a canary to its next step (its next share of the clients) if the present step's time is
+/// over. Otherwise returns it unchanged. `total`: the requests that its container has had.
 fn advanced(canary: Canary, rules: &CanaryRules, now: LogTime, total: u64) -> Canary {
     if now.0 < canary.since.0 + rules.each_ms {
         return canary;
@@ -25,7 +25,9 @@ fn advanced(canary: Canary, rules: &CanaryRules, now: LogTime, total: u64) -> Ca
 }
 
 impl<'a> Planner<'a> {
-    /// The last stage of a trial, for a container that is healthy and listens.
+    /// The last stage of the health gate, for a container that is healthy and listens. The first
+    /// new container is the *canary*: it serves the share of the clients that each step sets, and
+    /// passes after the last step. The other new containers wait for it.
     pub(super) fn judge_canary(
         &mut self,
         lineup: &Lineup<'a>,
@@ -36,7 +38,8 @@ impl<'a> Planner<'a> {
         if !self.needs_canary(lineup) {
             return Gate::Passed;
         }
-        if lineup.new[0].id != placed.id {
+        let is_canary = lineup.new[0].id == placed.id;
+        if !is_canary {
             return Gate::Pending("waits for its canary".to_owned());
         }
 
@@ -58,6 +61,7 @@ impl<'a> Planner<'a> {
             self.plan.steps.push(Step::Canary(name.clone(), canary));
         }
 
+        // Beyond the last step, the canary has passed.
         let Some(percent) = rules.steps.get(usize::from(canary.step)) else { return Gate::Passed };
         Gate::Pending(format!(
             "serves {percent} % of the clients for {} s, as a canary",
@@ -72,12 +76,14 @@ impl<'a> Planner<'a> {
         let cause = project.deploy_entry(project.revision).map(|entry| &entry.cause);
         let has_served_before = matches!(cause, Some(Cause::Rollback { .. } | Cause::Restart));
 
+        // A hidden container gets no regular connections yet.
         let is_first = lineup.new.iter().all(Placed::is_hidden);
         project.phase == Phase::Deploying && is_first && !lineup.old.is_empty() && !has_served_before
     }
 
-    /// Compares the errors among the canary's `requests` with those of the old containers. `None`:
-    /// the canary is no worse.
+    /// Compares the error rate of the canary's `requests` with that of the old containers. `None`:
+    /// the canary may go on, since it has few errors, or is within the allowed margin. `Pending`: a
+    /// host of an old container has yet to answer.
     fn compare_errors(
         &mut self,
         lineup: &Lineup<'a>,
@@ -85,6 +91,7 @@ impl<'a> Planner<'a> {
         step: u8,
         requests: Requests,
     ) -> Option<Gate> {
+        // Planted bug: a canary passes however many requests it fails.
         longshore_core::mutant!("ignore-the-errors-of-a-canary" => return None);
         let Requests { errors, answered, .. } = requests;
         if errors < ERRORS_MIN {

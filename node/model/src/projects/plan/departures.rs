@@ -14,7 +14,8 @@ use crate::projects::record::Departure;
 use crate::projects::service::{Copies, Service};
 
 impl ProjectInfo {
-    /// Whether the service has no container left on the drained host.
+    /// Whether the departing service has no running container left on the host that is being
+    /// drained. The old container of a relocated copy counts too.
     fn has_left(&self, departure: &Departure) -> bool {
         let stays = |copy: &KeptCopy| {
             let previous_node = copy.previous.map(|previous| previous.node);
@@ -33,18 +34,23 @@ impl ProjectInfo {
 }
 
 impl<'a> Planner<'a> {
-    /// Records the working containers that a drain will end before their successors have passed.
-    /// Call it before any step that removes a container.
+    /// Records a *departure* for each working container that a drain will end before its successor
+    /// has passed the health gate. The drain then waits for that successor. Call it before any step
+    /// that removes a container.
     pub(super) fn note_departures(&mut self, lineup: &Lineup<'a>) {
         let project = self.project;
         let service = lineup.service;
+        // A global service gets no successor on another host, and a job is not meant to keep
+        // running.
         if !self.hosts.know_0_26 || service.copies == Copies::Global || project.is_job(&service.name) {
             return;
         }
 
         for placed in lineup.all() {
             let from = placed.copy.node;
-            if !self.is_drained(placed) || placed.is_unproven() || project.has_departure(&service.name, from)
+            if !self.runs_on_draining_host(placed)
+                || placed.is_unproven()
+                || project.has_departure(&service.name, from)
             {
                 continue;
             }
@@ -62,7 +68,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether it runs on a host that is being drained.
-    pub(super) fn is_drained(&self, placed: &Placed<'_>) -> bool {
+    pub(super) fn runs_on_draining_host(&self, placed: &Placed<'_>) -> bool {
         placed.is_up() && self.hosts.state(placed.copy.node) == HostState::Leaving
     }
 
@@ -78,6 +84,8 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Whether a drain no longer has to wait for a service that leaves the drained host: the drain
+    /// has ended, the service should not run, or its new containers have passed the health gate.
     fn is_departure_over(&mut self, departure: &Departure) -> bool {
         let project = self.project;
         let Some(service) = project.service(&departure.service) else { return true };
@@ -92,13 +100,16 @@ impl<'a> Planner<'a> {
         self.info.has_left(departure) && self.have_successors_passed(service, departure)
     }
 
+    /// Whether the containers that replace a service's container on a drained host have passed the
+    /// health gate. If one has not, notes what the service waits for.
     fn have_successors_passed(&mut self, service: &'a Service, departure: &Departure) -> bool {
         let lineup = self.lineup(service);
         let is_successor =
             |placed: &&Placed<'_>| !placed.run.stopped && departure.is_succeeded_by(placed.copy);
         let successors = Vec::from_iter(lineup.all().filter(is_successor));
         if successors.is_empty() {
-            // With `failover: manual`, a successor is added only when the old container is gone.
+            // With `failover: manual`, a successor is added only when the old container is gone. So
+            // one is still to come if the service lacks replicas, unless it has done its work.
             let is_short =
                 matches!(service.copies, Copies::Replicas(wanted) if lineup.all().count() < wanted as usize);
             return !is_short || self.project.has_completed(service, self.info.runs.iter());

@@ -61,6 +61,7 @@ fn exit_of(seen: &SeenContainer) -> String {
 /// Whether a container without a health check may get connections before its trial ends: it listens
 /// on all ports that the file names, or else on those of its image.
 pub(super) fn can_serve(service: &Service, seen: &SeenContainer) -> bool {
+    // Planted bug: a new container gets connections before it listens.
     longshore_core::mutant!("open-before-it-listens" => return true);
     // A longer `monitor` than the usual one is how a file says that its server starts slowly.
     let starts_slowly = service.update.monitor_ms > Update::default().monitor_ms;
@@ -79,7 +80,8 @@ pub(super) fn can_serve(service: &Service, seen: &SeenContainer) -> bool {
 }
 
 impl Entrant<'_> {
-    /// Judges the container by its exits and its health check.
+    /// The health gate for a container on trial: judges it by its exits and its health check. A
+    /// job, here, is a service whose completion others wait for.
     pub(super) fn judge(&self, now: LogTime) -> Gate {
         // A server must keep running, so even exit code 0 is a failure.
         let is_server = self.kind == TrialKind::Replacing || self.service.is_served();
@@ -95,6 +97,8 @@ impl Entrant<'_> {
                 seen.exposed.len()
             )),
             (CopyState::Up { since, .. }, Some(seen)) => {
+                // The trial counts from the container's start at the earliest, and begins anew
+                // after an outage of its host.
                 let trial_start_ms = since.0.max(self.earliest_trial_start_ms());
                 self.judge_started(seen, seen.watched_part_of(now.0.saturating_sub(trial_start_ms)))
             }
@@ -102,12 +106,13 @@ impl Entrant<'_> {
         }
     }
 
-    /// For a container that is up as far as the log knows. `tried_ms`: the time of its trial so
-    /// far.
+    /// Judges a container that is up as far as the log knows. `tried_ms`: how long it has been on
+    /// trial.
     fn judge_started(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
-        // The engine shows an exit before the log has it. The host is about to report that.
-        let may_wait = seen.exit_code == Some(0) || tried_ms <= self.patience_ms();
-        if may_wait && self.stays_down(seen) {
+        // The engine shows a final exit before the log has it. The verdict waits for the host's
+        // report: without a limit after exit code 0, and otherwise while the patience lasts.
+        let may_await_report = seen.exit_code == Some(0) || tried_ms <= self.patience_ms();
+        if may_await_report && self.stays_down(seen) {
             return Gate::Pending(exit_of(seen));
         }
         if self.is_job() { self.judge_job(seen, tried_ms) } else { self.judge_running(seen, tried_ms) }
@@ -123,7 +128,8 @@ impl Entrant<'_> {
         seen.exposed.len() != 1 && self.service.route_ports().contains(&None)
     }
 
-    /// The log time from which the trial of a container counts, if the container is older.
+    /// The log time from which the trial of a container counts if the container has started
+    /// earlier. Usually that is the beginning of the deploy.
     fn earliest_trial_start_ms(&self) -> u64 {
         if !self.may_restart {
             return self.project.began.0;
@@ -164,8 +170,9 @@ impl Entrant<'_> {
         self.service.setup().restart == Restart::Always && seen.exit_code == Some(0) && !is_server
     }
 
-    /// A job may take any time. Only its restart policy can start it again: one with a limit has
-    /// all its attempts, and one without fails the job if it still restarts after the patience.
+    /// Judges a job (a service whose completion others wait for) that has not completed yet. It may
+    /// run for any time, and a restart policy with a limit may use all its attempts. Without a
+    /// limit, the job fails if it is still being restarted after [`Self::patience_ms`].
     fn judge_job(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
         let restarts_endlessly = seen.has_exited && self.service.setup().compose.restarts_max.is_none();
         let until_last_start_ms = tried_ms.saturating_sub(seen.running_ms.unwrap_or_default());
@@ -179,9 +186,11 @@ impl Entrant<'_> {
         }
     }
 
-    /// A container that should keep running passes when it is healthy. Without a health check, it
-    /// passes when it has run for its `monitor` time.
+    /// Judges a container that should keep running. It passes when it is healthy. Without a health
+    /// check, it passes when it has run for its `monitor` time. `tried_ms`: how long it has been on
+    /// trial.
     fn judge_running(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
+        // Planted bug: every container passes, also one that is unhealthy or keeps exiting.
         longshore_core::mutant!("admit-without-a-gate" => return Gate::Passed);
         if self.is_periodic(seen) {
             return Gate::Passed;
@@ -213,7 +222,7 @@ impl Entrant<'_> {
         }
     }
 
-    /// An unhealthy container gets time for a slow start.
+    /// An unhealthy container fails once its time for a slow start is over, or if it does not run.
     fn judge_unhealthy(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
         // An optional service gets none: others wait for it, although they can do without it.
         let is_dispensable =

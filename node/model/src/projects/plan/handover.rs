@@ -9,8 +9,9 @@ pub fn handover_key(handover: Handover) -> u64 {
 }
 
 impl Planner<'_> {
-    /// How far the host of a take-over is with this action on Compose's containers. If it has not
-    /// begun, the plan requests it. `Ready` also if the action is not due.
+    /// In a take-over, a deploy replaces containers that Docker Compose has started. Returns how
+    /// far their host is with this action on them, and requests the action if it has not begun.
+    /// `Ready` also if there is no take-over, or the action is not due.
     fn handover(&mut self, action: Handover) -> Preparation {
         let Some(node) = self.project.stores.take_over else { return Preparation::Ready };
         if self.project.handover() != Some(action) {

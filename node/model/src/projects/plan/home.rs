@@ -38,12 +38,14 @@ impl<'a> Planner<'a> {
         self.home_node().is_some_and(|home| home != node)
     }
 
+    /// The host that has the project's data. `None`: no data ties the project to a host.
     fn host_of_data(&self) -> Option<NodeId> {
         let project = self.project;
+        // A pin is a volume or a folder that keeps the project on a host.
         let on_record = project.pins().into_values().next();
         // During a take-over, what Compose's containers have written is not on record yet.
         let of_compose = if project.phase == Phase::Deploying { project.stores.take_over } else { None };
-        // The runs come first, since a job of the session may have just moved their volumes.
+        // The containers' own place comes first: a data job may have just moved their volumes.
         node_of_volumes(self.info.runs.iter()).or(on_record).or(of_compose)
     }
 
@@ -53,8 +55,9 @@ impl<'a> Planner<'a> {
         self.project.neighbour()?.guide(&self.hosts.projects, is_lost)
     }
 
-    /// The host of the guide, or why the project waits for it. `None`: the project has no guide, or
-    /// cannot follow it, and so chooses by itself.
+    /// Projects on one network run on one host, which one of them, the *guide*, chooses. Returns
+    /// that host, or why this project waits for it. `None`: the project has no guide, or cannot
+    /// follow it, and so chooses by itself.
     fn shared_home(&self) -> Option<Result<NodeId, String>> {
         let guide = self.guide()?;
         let guide_home = guide.home?;
@@ -83,8 +86,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The host of a project that neither data nor a guide holds: the present one if it will do,
-    /// then the standby, and then the best of the others.
+    /// Chooses the host of a project that is tied neither to data nor to another project: the
+    /// present one if it will do, then its standby host, and then the best of the others. `Err`:
+    /// why there is none.
     fn free_home(&self) -> Result<NodeId, String> {
         let present = self.project.home;
         if let Some(home) = present
@@ -133,8 +137,8 @@ impl<'a> Planner<'a> {
         self.able(&self.services_at_home())
     }
 
-    /// The ready hosts that meet the constraints of these services and have their absolute paths,
-    /// or why there is none.
+    /// The ready hosts that meet the constraints of these services and have the absolute paths that
+    /// they mount, or why there is none.
     pub(super) fn able(&self, services: &[&Service]) -> Result<Vec<NodeId>, String> {
         let survey = &self.project.survey;
         let missing_path = |node| services.iter().find_map(|service| survey.missing(service, node).next());
@@ -192,8 +196,8 @@ impl<'a> Planner<'a> {
         false
     }
 
-    /// Lets one host fetch each new version, and returns whether all are there. A deploy with a
-    /// wrong image must fail before it has touched any container.
+    /// Lets one host fetch the image of each new version, and returns whether all are there. A
+    /// deploy with a wrong image must fail before it has touched any container.
     pub(super) fn prepare_changes(&mut self) -> bool {
         let project = self.project;
         if project.phase != Phase::Deploying {
@@ -203,8 +207,10 @@ impl<'a> Planner<'a> {
         // The loop does not stop at the first missing image, so that all are fetched at once.
         let mut are_prepared = true;
         for service in &project.services {
+            // In a deploy, a service has a current run only if the wanted version has containers.
             let is_new = current_run(project, service, self.info.runs.iter()).is_none();
-            if !is_new || !service.needs_image() || project.unready.contains(&service.name) {
+            let has_failed = project.unready.contains(&service.name);
+            if !is_new || !service.needs_image() || has_failed {
                 continue;
             }
             if let Some(node) = self.first_host_for(service)

@@ -47,18 +47,23 @@ pub(super) fn usual_start_ms(service: &Service) -> u64 {
 }
 
 impl<'a> Planner<'a> {
-    /// Puts on record where a service listens, whenever its containers may be about to go.
+    /// Records the ports on which a service listens while a deploy, a data job or a drain may
+    /// replace its containers. The health gate requires those ports of their successors.
     pub(super) fn note_listeners(&mut self, lineup: &Lineup<'a>) {
         let project = self.project;
         let service = lineup.service;
+        // Older releases lack the step, and held containers are stopped for a backup, restore or
+        // move.
         if !self.hosts.know_0_26 || self.info.is_held || !service.has_ports() {
             return;
         }
 
-        // One proven container stands for all, and a container that is being drained comes first.
+        // One container that has passed the health gate stands for all, preferably one on a host
+        // that is being drained.
         let proven = lineup.all().filter(|placed| placed.is_up() && self.is_proven(service, placed));
-        let Some(sample) = proven.min_by_key(|placed| !self.is_drained(placed)) else { return };
-        let may_be_replaced = project.phase.is_rolling() || self.info.has_job || self.is_drained(sample);
+        let Some(sample) = proven.min_by_key(|placed| !self.runs_on_draining_host(placed)) else { return };
+        let may_be_replaced =
+            project.phase.is_rolling() || self.has_data_job() || self.runs_on_draining_host(sample);
         if !may_be_replaced {
             return;
         }
@@ -76,8 +81,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The routed and published ports on which a container listens. `None`: that cannot be told
-    /// now.
+    /// The routed and published ports that have a listener in the network of `owner`. `None`: that
+    /// cannot be told now, as while a joiner (a container that shares this network) is being
+    /// replaced.
     fn present_listeners(&self, owner: Member<'a>) -> Option<Listened> {
         let name = &owner.service.name;
         let mut open = owner.seen.open_ports()?;
@@ -110,12 +116,14 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether a container on trial listens where it must. Call it once the container is healthy,
-    /// or has run for long enough.
+    /// or has run for long enough. It passes if it is not on trial, or its host has not shown the
+    /// owner of its network: the container that has the ports, usually itself.
     pub(super) fn judge_listeners(&self, service: &'a Service, placed: &Placed<'a>) -> Gate {
         let (Some(role), Some(owner)) = (self.role_of(placed), self.owner_of(service, placed)) else {
             return Gate::Passed;
         };
-        // A joiner may start only after this gate. The last one to start answers for the ports.
+        // A joiner (a service that shares the owner's network) may be the one that listens, and may
+        // start only after this gate. So the ports are checked when the last one has started.
         if self.awaits_joiner(owner) {
             return Gate::Passed;
         }
@@ -129,8 +137,9 @@ impl<'a> Planner<'a> {
         self.judge_ports(service, placed, owner, TrialKind::Replacing)
     }
 
-    /// Judges `placed` by the listeners in the network of `owner`. `role`: how `placed` stands to
-    /// the container before it.
+    /// Judges `placed` by the ports that have listeners in its network. `owner` has that network:
+    /// it is `placed` itself, or the container that `placed` has joined. `role`: whether `placed`
+    /// is added, replaces a container, or is from before the deploy.
     fn judge_ports(
         &self,
         service: &Service,
@@ -138,15 +147,17 @@ impl<'a> Planner<'a> {
         owner: Member<'a>,
         role: TrialKind,
     ) -> Gate {
+        // Planted bug: a container passes although nothing listens on its ports.
         longshore_core::mutant!("admit-without-a-listener" => return Gate::Passed);
         let is_joiner = service.name != owner.service.name;
-        // Only the owner's failure undoes a change of its ports.
+        // A joiner from before the deploy is not blamed: only the owner's failure rolls back a
+        // change of the owner's ports.
         if is_joiner && !role.is_new() {
             return Gate::Passed;
         }
         let Some(port) = self.missing_port(placed, owner, role) else { return Gate::Passed };
 
-        // Any member may be the one that listens.
+        // Any container in the network may be the one that listens, so each gets the longest limit.
         let members = self.members(owner);
         let limits = members.iter().map(|member| self.time_to_listen_ms(member, owner.service, role));
         let limit_ms = limits.max().unwrap_or_default();
@@ -167,8 +178,8 @@ impl<'a> Planner<'a> {
         ))
     }
 
-    /// How long a container has had to begin listening. The starts of one that keeps exiting add
-    /// up.
+    /// How long a container has had to begin listening: the time since its last start. If it has
+    /// exited before, all its starts since the last deploy began count together.
     fn tried_ms(&self, Member { placed, seen, .. }: &Member<'_>) -> u64 {
         let running_ms = seen.running_ms.unwrap_or_default();
         match placed.copy.state {
@@ -180,11 +191,14 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// How long a container may take until the ports of `owner` must have listeners.
+    /// How long a container in the network of `owner` may take until the ports of `owner` must have
+    /// listeners.
     fn time_to_listen_ms(&self, member: &Member<'_>, owner: &Service, role: TrialKind) -> u64 {
         let usual_ms = usual_start_ms(member.service);
         let longest_ms = usual_ms.saturating_mul(SLOW_STARTS_MAX);
 
+        // An added container gets the most time if the owner's version is known to listen. Others
+        // get what their health check may take, within limits.
         let listened = self.project.listened.get(&owner.name);
         let has_version_listened = listened.is_some_and(|listened| listened.version == owner.version());
         if has_version_listened && role == TrialKind::Added {
@@ -194,8 +208,10 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// How a container stands to the one before it. `None`: it is not on trial.
+    /// The kind of trial by which a container's ports are judged: whether it is added, replaces a
+    /// container, or is from before the deploy. `None`: it is not on trial.
     fn role_of(&self, placed: &Placed<'_>) -> Option<TrialKind> {
+        // Its old container on another host still serves, as in a drain.
         if placed.copy.is_relocating() {
             return Some(TrialKind::Replacing);
         }
@@ -206,7 +222,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A port of `owner` on which something must listen before `placed` passes, and nothing does.
+    /// A port that must have a listener before `placed` passes the health gate, and has none.
+    /// `owner`: the container whose network `placed` uses, usually itself. `None`: no port is
+    /// missing, or the host cannot tell.
     fn missing_port(&self, placed: &Placed<'_>, owner: Member<'a>, role: TrialKind) -> Option<u16> {
         let Member { service, seen, .. } = owner;
         let open = seen.open_ports()?;
@@ -221,6 +239,8 @@ impl<'a> Planner<'a> {
             }
             // Restored data may open other ports than the newest data did, such as a setup page's.
             TrialKind::Added if !wanted.is_disjoint(&open) => Ports::new(),
+            // What had a listener before must have one again, and so must a port that takes its
+            // place.
             TrialKind::Added | TrialKind::Replacing => {
                 let still_wanted = wanted.intersection(&before).copied();
                 still_wanted.chain(self.changed_ports(service, seen, &before)).collect()
@@ -229,8 +249,8 @@ impl<'a> Planner<'a> {
         required.difference(&open).next().copied()
     }
 
-    /// Where the service of `owner` has listened. In a drain its old container still shows that;
-    /// otherwise the record tells.
+    /// The ports on which the service of `owner` has listened before `placed` started. In a drain
+    /// its old container still shows them; otherwise the record tells.
     fn ports_open_before(&self, placed: &Placed<'_>, owner: Member<'a>) -> Ports {
         if placed.copy.is_relocating()
             && let Some(ports) = self.predecessor_of(&owner.placed).and_then(SeenContainer::open_ports)
@@ -241,15 +261,19 @@ impl<'a> Planner<'a> {
         listened.map(|listened| listened.ports.clone()).unwrap_or_default()
     }
 
-    /// The ports to which this deploy leads the clients that were served on one of `before`.
+    /// The container ports that this deploy routes or publishes in place of a port in `before`,
+    /// which has had a listener. For `80:3000` that becomes `80:8080`, it is 8080. Empty outside a
+    /// deploy, and for a new service.
     fn changed_ports(&self, service: &Service, seen: &SeenContainer, before: &Ports) -> Ports {
         let Some(old) = self.project.replaced_service(&service.name) else { return Ports::new() };
         let mut changed = service.retargeted_ports(old, |port| before.contains(&port));
 
+        // A route without a port leads to the port that the image exposes. The old image's ports
+        // are unknown if the version has changed, so any port that had a listener may be meant.
         let is_same_image = old.version() == service.version();
-        // Another image may have exposed any port.
         let of_old_image = if is_same_image { seen.exposed.clone() } else { Vec::from_iter(before.clone()) };
         let old_routed = old.routed_ports(&of_old_image);
+        // The new targets of routes count only if an old route led to a listener.
         if !old_routed.is_disjoint(before) {
             changed.extend(service.routed_ports(&seen.exposed).difference(&old_routed));
         }

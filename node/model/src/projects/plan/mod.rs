@@ -108,7 +108,8 @@ struct Planner<'a> {
 pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) -> Plan {
     let project: &Project = &info.project;
 
-    // A patient project takes a lost host for a silent one. No event tells when its patience ends.
+    // The patience is how long the project waits for a lost host; meanwhile it sees that host as
+    // silent. No event tells when the patience ends, so the project must not count as idle.
     let patience = project.continuity.patience;
     let patient_view = hosts.with_patience(patience);
     let is_patience_running_out = patient_view.is_some() && patience != Patience::Endless;
@@ -119,6 +120,7 @@ pub fn plan(info: &ProjectInfo, hosts: &Hosts, seen: &BTreeMap<NodeId, Seen>) ->
         project,
         hosts: patient_view.as_ref().unwrap_or(hosts),
         seen,
+        // A placeholder until `choose_home` has run.
         home: Err(String::new()),
         settled: BTreeSet::new(),
         plan: Plan { is_idle, ..Plan::default() },
@@ -201,6 +203,8 @@ impl<'a> Lineup<'a> {
 }
 
 impl<'a> Planner<'a> {
+    /// Plans all parts of the project: its host, one-off containers, services and standby host, and
+    /// at last the end of a deploy or of the startup after a restore, move or failover.
     fn plan_project(&mut self) {
         let project = self.project;
         self.choose_home();
@@ -227,7 +231,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// `may_change`: the images are there, so containers may be added and replaced.
+    /// Plans the steps of one service. `may_change`: the images are there, so containers may be
+    /// added and replaced.
     fn plan_service(&mut self, service: &'a Service, may_change: bool) {
         let mut lineup = self.lineup(service);
         if self.rests(&lineup) {
@@ -245,6 +250,7 @@ impl<'a> Planner<'a> {
         self.keep_up(&mut lineup);
     }
 
+    /// Returns the plan, cut down to the steps that one command may take.
     fn into_plan(self) -> Plan {
         let mut plan = self.plan;
         // The steps after a failure were planned for services that no longer count.
@@ -266,7 +272,8 @@ impl<'a> Planner<'a> {
         copies
     }
 
-    /// The containers of a service as the log has them, without the steps of this plan.
+    /// The containers of a service as the log has them, without the steps of this plan. A run holds
+    /// the containers of one version: those of the current run are `new`, and all others `old`.
     fn lineup(&self, service: &'a Service) -> Lineup<'a> {
         let current = current_run(self.project, service, self.info.runs.iter()).map(|run| run.run);
         let copies = self.info.runs_of(&service.name).flat_map(|run| self.copies_of(run));
@@ -274,8 +281,9 @@ impl<'a> Planner<'a> {
         Lineup { service, is_spread: service.is_spread(&self.project.services), new, old, added: Vec::new() }
     }
 
-    /// What a host has answered. If it has not, it is asked. A host's containers change without the
-    /// log, so a plan that depends on them is not idle.
+    /// What a host has answered. `None`: it has not, and the plan asks it if it is reachable.
+    ///
+    /// A host's containers change without the log, so a plan that depends on them is not idle.
     fn seen_on(&mut self, node: NodeId) -> Option<&'a Seen> {
         let seen = self.seen.get(&node);
         if seen.is_none() && self.hosts.state(node).can_start() {
@@ -288,6 +296,11 @@ impl<'a> Planner<'a> {
     /// Whether this plan asks `node` for its containers, and so lacks its answer.
     fn awaits_answer(&self, node: NodeId) -> bool {
         self.plan.look.contains(&node)
+    }
+
+    /// Whether a backup, restore, move or failover works on the project's volumes.
+    fn has_data_job(&self) -> bool {
+        self.info.has_job
     }
 
     fn is_on_lost_host(&self, placed: &Placed<'_>) -> bool {
@@ -351,7 +364,8 @@ impl<'a> Planner<'a> {
         self.plan.steps.iter().any(|step| matches!(step, Step::Fail { .. }))
     }
 
-    /// Removes the services that the project no longer has, and then ends the deploy.
+    /// Removes the containers of services that the project no longer has, and then ends the deploy.
+    /// Call it only when the rollouts of all other services are done.
     fn finish(&mut self, is_standby_ready: bool) {
         let info = self.info;
         let project = self.project;
@@ -360,7 +374,8 @@ impl<'a> Planner<'a> {
         let dropped: Vec<&Kept> = info.runs.iter().filter(is_dropped).collect();
 
         // A backup, restore or move fails if the runs with volumes change.
-        for run in dropped.iter().filter(|run| !info.has_job || !run.uses_volumes()) {
+        let has_data_job = self.has_data_job();
+        for run in dropped.iter().filter(|run| !has_data_job || !run.uses_volumes()) {
             self.plan.steps.extend(run.wanted_ids().map(Step::Release));
         }
 
@@ -373,6 +388,8 @@ impl<'a> Planner<'a> {
     /// Whether [`Step::Finish`] would change the record.
     fn has_something_to_finish(&self) -> bool {
         let project = self.project;
+        // With `failover: manual`, `vacated` lists the hosts of released containers also outside a
+        // deploy, and only this step clears it.
         let awaits_vacated_hosts = project.is_exclusive() && !project.vacated.is_empty();
         // The end of a removal frees the addresses, and drops a record that nothing needs.
         let is_being_removed =
@@ -390,8 +407,9 @@ impl<'a> Planner<'a> {
         self.wanted_copies().iter().map(|copy| copy.part).collect()
     }
 
-    /// For a project that must never run twice: a host, other than `besides`, on which it may still
-    /// have a container that the log has released.
+    /// A host, other than `besides`, that may still have a container which the log has released. A
+    /// host that has not answered counts as one. Always `None` unless the project has `failover:
+    /// manual`, and so must never run on two hosts.
     fn unvacated(&mut self, besides: Option<NodeId>) -> Option<NodeId> {
         let project = self.project;
         if !project.is_exclusive() {
@@ -416,11 +434,13 @@ impl<'a> Planner<'a> {
     fn are_hosts_done(&mut self) -> bool {
         let project = self.project;
         if let Some(host) = self.unvacated(None) {
+            // A wait belongs to a service, so the first one speaks for the project.
             if let Some(service) = project.services.first() {
                 self.wait_until_vacated(service, host);
             }
             return false;
         }
+        // A removal also waits until the one-off containers are gone.
         if project.phase == Phase::Removed && !self.info.one_offs.is_empty() {
             return false;
         }
@@ -430,6 +450,7 @@ impl<'a> Planner<'a> {
     /// Whether the old containers are gone and the new ones have their names, or the wait for that
     /// is over.
     fn is_tidy(&mut self) -> bool {
+        // The hosts that have containers of the project, or had some before this deploy.
         let mut nodes: BTreeSet<NodeId> = self.wanted_copies().iter().map(|copy| copy.node).collect();
         nodes.extend(self.project.home.iter().chain(&self.project.vacated));
         nodes.retain(|node| !self.hosts.is_lost(*node));

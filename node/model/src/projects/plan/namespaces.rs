@@ -26,7 +26,8 @@ impl Member<'_> {
 }
 
 impl<'a> Planner<'a> {
-    /// The container whose network `placed` uses. Most use their own.
+    /// The container whose network `placed` uses. Most use their own. `None`: the other service has
+    /// no container up on that host, or the host has not shown the container.
     pub(super) fn owner_of(&self, service: &'a Service, placed: &Placed<'a>) -> Option<Member<'a>> {
         let owner = service.network_owner(&self.project.services);
         let placed = if owner.name == service.name {
@@ -37,7 +38,8 @@ impl<'a> Planner<'a> {
         Some(Member { service: owner, placed, seen: self.shown(&placed)? })
     }
 
-    /// The owner, and the containers in its network that run or keep exiting.
+    /// All containers in the network of `owner`: itself, and those that have joined it (with
+    /// `network_mode: service:...`) and run or keep exiting.
     pub(super) fn members(&self, owner: Member<'a>) -> Vec<Member<'a>> {
         let mut members = vec![owner];
         for service in self.joiners(owner.service) {
@@ -61,15 +63,17 @@ impl<'a> Planner<'a> {
         self.joiners(owner.service).into_iter().any(|joiner| !self.lineup(joiner).new.iter().any(has_arrived))
     }
 
-    /// Whether no joiner is being replaced or restarted. Only then a closed port means anything.
+    /// Whether no joiner (a service that shares the network of `owner`) is being replaced or
+    /// restarted. A joiner may be the one that listens, so only then a closed port means anything.
     pub(super) fn are_joiners_steady(&self, owner: Member<'a>) -> bool {
         let project = self.project;
         self.joiners(owner.service).into_iter().all(|joiner| {
             let copies = self.copies_on(joiner, owner.placed.copy.node);
             if copies.is_empty() {
-                // A joiner that this deploy adds cannot have listened in the owner's old network.
-                let is_updated = project.replaced_service(&owner.service.name).is_some();
-                return is_updated && project.replaced_service(&joiner.name).is_none();
+                // A missing joiner is harmless only if this deploy adds it: then it cannot have
+                // listened in the owner's old network.
+                let existed_before = |name: &str| project.replaced_service(name).is_some();
+                return existed_before(&owner.service.name) && !existed_before(&joiner.name);
             }
             copies.iter().all(|placed| {
                 let is_running = self.shown(placed).is_some_and(|seen| seen.running_ms.is_some());

@@ -29,7 +29,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Waits for the first need that is not met, or fails if the needed service has failed.
+    /// Returns whether all `depends_on` entries of a service pass `is_met`. At the first that does
+    /// not, notes the wait, or fails `service` if the needed service has failed.
     fn check_needs(&mut self, service: &Service, is_met: impl Fn(&mut Self, Need<'a>) -> bool) -> bool {
         for need in self.needs_of(service) {
             if is_met(self, need) {
@@ -52,7 +53,8 @@ impl<'a> Planner<'a> {
         true
     }
 
-    /// Whether the services that `service` needs run, in any version.
+    /// Whether each service that `service` depends on meets its condition, in any version. If not,
+    /// notes the wait.
     pub(super) fn are_needs_running(&mut self, service: &Service) -> bool {
         for need in self.needs_of(service) {
             let copies = Vec::from_iter(self.lineup(need.service).all().copied());
@@ -64,15 +66,16 @@ impl<'a> Planner<'a> {
         true
     }
 
-    /// What a service waits for at present. It does not wait for an optional service that has
-    /// failed.
+    /// The `depends_on` entries that a service waits for at present. It does not wait for an
+    /// optional service that has failed.
     fn needs_of(&self, service: &Service) -> Vec<Need<'a>> {
         let project = self.project;
         let mut needs = Vec::new();
         for (name, condition) in &service.needs {
             let Some(needed) = project.service(name) else { continue };
             let is_optional = service.ties.optional.contains(name);
-            if is_optional && project.unready.contains(name) {
+            let has_failed = project.unready.contains(name);
+            if is_optional && has_failed {
                 continue;
             }
 
@@ -94,7 +97,8 @@ impl<'a> Planner<'a> {
         self.wait(service, format!("waits for {} to {until}", need.service.name));
     }
 
-    /// One replica of a server is enough, but all replicas of a job must have completed.
+    /// Whether the wanted version of a needed service meets the condition. One replica is enough,
+    /// except that all must have finished if the condition is completion.
     fn is_ready_for_dependants(&mut self, need: Need<'a>) -> bool {
         let copies = self.lineup(need.service).new;
         if need.condition == Condition::Completed && copies.iter().any(|placed| self.is_unfinished(placed)) {
@@ -106,13 +110,15 @@ impl<'a> Planner<'a> {
     /// Whether a copy of a job is still at work, has crashed, or was stopped before its end.
     fn is_unfinished(&self, placed: &Placed<'_>) -> bool {
         let is_at_work = !placed.has_ended() && !self.is_on_lost_host(placed);
+        // A restore or a move also leaves a finished job stopped, with its volumes replaced.
         let was_stopped = placed.run.stopped
             && !self.project.is_completed(placed.run, placed.copy)
             && !placed.copy.was_replaced();
         is_at_work || placed.has_crashed() || was_stopped
     }
 
-    /// Whether one of these copies of the needed service meets the condition, or it needs none.
+    /// Whether one of these copies of the needed service meets the condition. Also true if that
+    /// service should have no container: it has 0 replicas, or has done its work.
     fn is_met_by_any(&mut self, need: Need<'_>, copies: &[Placed<'_>]) -> bool {
         let project = self.project;
         let has_no_replicas = need.service.copies == Copies::Replicas(0);
@@ -126,8 +132,11 @@ impl<'a> Planner<'a> {
         copies.iter().any(|placed| self.is_met_by(need, placed, required_node))
     }
 
+    /// Whether one copy of the needed service meets the condition. `required_node`: the host on
+    /// which it must be to count as running; `None`: any.
     fn is_met_by(&mut self, need: Need<'_>, placed: &Placed<'_>, required_node: Option<NodeId>) -> bool {
         let project = self.project;
+        // Exit code 0 meets every condition.
         if project.is_completed(placed.run, placed.copy) {
             return true;
         }
@@ -135,7 +144,8 @@ impl<'a> Planner<'a> {
         let is_in_place = required_node.is_none_or(|node| node == placed.copy.node);
         let is_running = placed.is_up() && is_in_place && !self.is_on_lost_host(placed);
         match need.condition {
-            // A restore may bring back a completed job that the record has forgotten.
+            // A restore may bring back a completed job that the record has forgotten. It counts as
+            // completed unless it is among the services that have failed (`unready`).
             Condition::Completed => {
                 let is_restored = placed.run.stopped && placed.copy.was_replaced();
                 is_restored && !project.unready.contains(&need.service.name)

@@ -24,6 +24,8 @@ impl<'a> Planner<'a> {
         self.plan.wake_in_ms = Some(self.plan.wake_in_ms.map_or(ms, |known| known.min(ms)));
     }
 
+    /// Plans the containers that run once: scheduled jobs, `pre_start` hooks, and those that a user
+    /// has asked for.
     pub(super) fn plan_one_offs(&mut self) {
         let project = self.project;
         let was_idle = self.plan.is_idle;
@@ -34,6 +36,7 @@ impl<'a> Planner<'a> {
         for one_off in project.daily.one_offs.open() {
             match one_off.launch {
                 Some(launch) => self.watch(one_off, launch),
+                // It still waits for its start.
                 None => self.launch(one_off),
             }
         }
@@ -42,13 +45,15 @@ impl<'a> Planner<'a> {
         self.plan.is_idle = was_idle;
     }
 
-    /// Puts the times of a job's schedules on record that have come, or sets a timer for the next.
+    /// If a job's schedules have come due since its last recorded time, plans the step that records
+    /// those times. Otherwise sets a timer for the next one.
     fn take_due_times(&mut self, job: &Service) {
         let project = self.project;
         let Some(rules) = &job.routine.job else { return };
         let Some(&last_ms) = project.daily.one_offs.last_due.get(&job.name) else { return };
 
-        // No time is taken while the job, or a service that it needs, is stopped.
+        // Nothing comes due while the job, or a service that it needs, is stopped. The job comes
+        // after those services, so the search from the end names the job first.
         let needed = project.with_needs([job.name.clone()].into());
         let is_stopped = |service: &&Service| {
             needed.contains(&service.name) && project.is_stopped(service, &self.info.runs)
@@ -68,7 +73,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The service whose deploy waits for this hook. `None`: it is no hook, or its deploy is over.
+    /// The service whose deploy waits for this `pre_start` hook. `None`: the container is no hook,
+    /// no deploy is under way, or the hook is not the next one of the wanted version.
     fn service_awaiting(&self, hook: &OneOff) -> Option<&'a Service> {
         if self.project.phase != Phase::Deploying {
             return None;
@@ -78,7 +84,8 @@ impl<'a> Planner<'a> {
         (hook.trigger == owed).then_some(service)
     }
 
-    /// Starts a waiting one-off container if it may start, and cancels it if nothing wants it.
+    /// Starts a waiting one-off container if it may start. Cancels it if its service is gone, or if
+    /// it is a hook that no deploy waits for.
     fn launch(&mut self, one_off: &OneOff) {
         let number = one_off.number;
         let service = if one_off.is_hook() {
@@ -109,13 +116,16 @@ impl<'a> Planner<'a> {
     }
 
     /// What a one-off container waits for, other than a host and the services that it needs.
+    /// `None`: nothing.
     fn reason_to_postpone(&self, one_off: &OneOff, service: &Service) -> Option<&'static str> {
         let project = self.project;
         let is_earlier = |other: &OneOff| other.service == service.name && other.number < one_off.number;
+        // While a data job keeps containers stopped, even a service without volumes must wait.
+        let awaits_data_job = self.info.is_held || (self.has_data_job() && service.uses_volumes());
 
         if service.is_on_demand() && project.daily.one_offs.open().any(is_earlier) {
             Some("waits for its last run")
-        } else if self.info.is_held || (self.info.has_job && service.uses_volumes()) {
+        } else if awaits_data_job {
             Some("waits for the backup, restore, move or failover in progress")
         } else if !one_off.is_hook() && project.phase.is_rolling() {
             Some("waits for the deploy")
@@ -124,7 +134,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The host of the data; or else one that has the image.
+    /// The host for a one-off container of a service, or what it waits for. That is the project's
+    /// host, unless the service is spread over hosts and cannot run there.
     fn node_for_one_off(&self, service: &'a Service) -> Result<NodeId, String> {
         let lineup = self.lineup(service);
         if !lineup.is_spread {
@@ -136,6 +147,7 @@ impl<'a> Planner<'a> {
 
     /// Notes the end of a one-off container that was started, or sets a timer for its deadline.
     fn watch(&mut self, one_off: &OneOff, launch: Launch) {
+        // The run is the log's record of the container. Without it, the result is lost.
         let run = self.info.one_offs.iter().find(|run| run.run == launch.run);
         let outcome = match run {
             Some(run) => self.outcome(one_off, launch, run),
@@ -145,13 +157,15 @@ impl<'a> Planner<'a> {
             return self.wake_in(launch.deadline.0.saturating_sub(self.info.now.0));
         };
 
-        // A backup, restore or move fails if the runs with volumes change, and an anchor is one.
-        if self.info.has_job
+        // The end of a job may add an anchor: a stopped run that holds the job's volumes.
+        // That must wait, since a backup, restore or move fails if the runs with volumes change.
+        if self.has_data_job()
             && run.is_some_and(|run| self.project.needs_anchor(run, self.info.runs.iter()).is_some())
         {
             return;
         }
 
+        // A hook that fails takes its deploy with it.
         match self.service_awaiting(one_off) {
             Some(service) if outcome != Outcome::Exited(0) && !self.has_failed() => {
                 self.fail_with_hook(service, one_off, launch.node, run, outcome);
@@ -195,6 +209,7 @@ impl<'a> Planner<'a> {
         let is_job = self.project.service(&one_off.service).is_some_and(Service::is_on_demand);
         let is_gone = host == HostState::Lost && (!is_job || !self.hosts.is_member(launch.node));
         let is_attached = run.spec.container.more.option("attach").is_some();
+        // Planted bug: a container on an unreachable host counts as a success.
         longshore_core::mutant!("call-a-lost-job-done" => if !host.can_start() {
             return Some(Outcome::Exited(0));
         });
@@ -220,7 +235,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether the rollout of a service must wait for a hook of its `pre_start`. Asks for the next
-    /// hook if `may_change`.
+    /// hook if `may_change`, which means that the images are there.
     pub(super) fn awaits_hook(&mut self, lineup: &mut Lineup<'a>, may_change: bool) -> bool {
         let project = self.project;
         let service = lineup.service;
@@ -241,6 +256,7 @@ impl<'a> Planner<'a> {
 
         // Only a deploy runs hooks. Until the next one, a service without containers gets none.
         if project.phase != Phase::Deploying {
+            // A shelved run has given up its container for a hook, and only holds the volumes.
             let has_no_container = lineup.new.is_empty() && lineup.old.iter().all(|old| old.run.is_shelved());
             if has_no_container {
                 self.wait(service, "waits for a deploy in which its pre_start succeeds".to_owned());
@@ -255,6 +271,7 @@ impl<'a> Planner<'a> {
         true
     }
 
+    /// Plans the next `pre_start` hook of a service, or notes that no host can run it.
     fn ask_for_hook(&mut self, lineup: &mut Lineup<'a>) {
         let service = lineup.service;
         if let Err(why) = self.node_for_one_off(service) {
@@ -265,6 +282,7 @@ impl<'a> Planner<'a> {
         // host lets the hook wait until that container is gone.
         let stops_first = service.stops_first(&self.project.services) || self.project.is_exclusive();
         if stops_first && let [old] = &lineup.old[..] {
+            // This removes the container, and keeps its volumes in the project.
             self.push_one_off(OneOffStep::Shelve(old.id));
             lineup.old.clear();
         }

@@ -11,10 +11,11 @@ use crate::operations::{CopyState, Kept};
 use crate::projects::record::{Project, TrialKind};
 use crate::projects::service::{Copies, Service};
 
-/// Judges a run with one container as the only service of a new project.
+/// The health gate for a restored run that has one container, and that no project's planner judges.
+/// It is judged like the only service of a new project.
 pub fn judge_run(run: &Kept, seen: Option<&SeenContainer>, now: LogTime) -> Gate {
     let copy = &run.copies[0];
-    // It ran at the time of its point, so it is no job.
+    // It was running when the recovery point was taken, so even exit code 0 is a failure.
     if copy.state == CopyState::Completed {
         return Gate::Failed(exited_with(0));
     }
@@ -39,9 +40,11 @@ fn judge_listeners(run: &Kept, service: &Service, seen: Option<&SeenContainer>, 
     let Some(port) = run.listened_port() else { return Gate::Passed };
     let Some(open) = seen.and_then(SeenContainer::open_ports) else { return Gate::Passed };
 
-    // The copy of a test publishes nothing.
     let published = service.client_ports(&[]);
-    if !published.contains(&port) || !published.is_disjoint(&open) {
+    // A container that is restored only to test a recovery point publishes nothing.
+    let is_port_published = published.contains(&port);
+    let listens_on_any = !published.is_disjoint(&open);
+    if !is_port_published || listens_on_any {
         return Gate::Passed;
     }
 

@@ -16,7 +16,9 @@ use crate::projects::service::Service;
 const OVERLAP_MS: u64 = 500;
 
 impl<'a> Planner<'a> {
-    /// The step that gives a copy a new container on `node`.
+    /// The step that gives a copy a new container on `node`. It is a relocation, which keeps the
+    /// old container until the new one has passed the health gate, if the old one may serve
+    /// meanwhile.
     pub(super) fn replacement(
         &self,
         lineup: &Lineup<'_>,
@@ -36,13 +38,16 @@ impl<'a> Planner<'a> {
 
     /// Whether a container can keep serving until its successor on another host has passed.
     pub(super) fn can_serve_meanwhile(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
+        // Planted bug: a drain ends a container before its successor has passed the health gate.
         longshore_core::mutant!("drain-without-a-gate" => return false);
         self.hosts.state(placed.copy.node).can_start() && self.can_overlap(lineup, placed)
     }
 
-    /// Whether a server is on a lost host that may return. A worker must not run twice for longer
-    /// than necessary.
+    /// Whether a container on a lost host is worth keeping, since the host may return and it could
+    /// serve clients again. A worker without ports is not: it must not run twice for longer than
+    /// necessary.
     fn may_serve_again(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
+        // Planted bug: a server on a host that has only paused is given up at once.
         longshore_core::mutant!("drop-the-container-of-a-paused-host" => return false);
         let service = lineup.service;
         let is_exposed = self.project.exposed.get(&service.name).is_some_and(|ports| !ports.is_empty());
@@ -64,10 +69,12 @@ impl<'a> Planner<'a> {
         self.seen.get(&previous.node)?.containers.iter().find(|seen| seen.origin.sub == previous.part)
     }
 
-    /// Hands the connections to the successors that have passed, and then ends their predecessors.
+    /// Advances the copies that have both an old and a new container, as in a drain: hands the
+    /// connections to the new one when it has passed the health gate, and then ends the old one.
     pub(super) fn advance_relocations(&mut self, lineup: &Lineup<'a>) {
         for placed in lineup.all().filter(|placed| !placed.run.stopped) {
             let Some(previous) = placed.copy.previous else { continue };
+            // The old container still has all connections.
             if previous.serves_alone {
                 self.judge_successor(lineup, placed, previous.node);
             } else if placed.has_container() {
@@ -76,7 +83,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Ends the container that a copy has left on `from`, once nothing needs it.
+    /// Ends the old container that a copy has left on `from`, once both containers have served for
+    /// a moment, and nothing needs the old one.
     fn retire_predecessor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) {
         // The overlap ends without any change in the log.
         self.plan.is_idle = false;
@@ -89,9 +97,10 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Whether a predecessor works, or may work again, while its successor is still on trial.
+    /// Whether a copy's old container on `from` should stay: it works, or may work again, and the
+    /// new container has not proved itself yet.
     fn awaits_successor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) -> bool {
-        let is_gone = !self.hosts.is_member(from) || self.has_failed_predecessor(placed, from);
+        let is_predecessor_gone = !self.hosts.is_member(from) || self.has_failed_predecessor(placed, from);
 
         // A lost host cannot tell where its container has listened, so the gate may require no
         // port. A young successor that does not listen yet is therefore waited for too.
@@ -100,9 +109,10 @@ impl<'a> Planner<'a> {
             seen.running_ms.is_some_and(|ms| ms < usual_start_ms(service))
                 && seen.unserved_port(service).is_some()
         };
+        // This also asks the successor's host, even if the predecessor is gone.
         let may_listen_later = self.container_of(placed).is_some_and(is_starting);
 
-        if is_gone {
+        if is_predecessor_gone {
             return false;
         }
         may_listen_later || matches!(self.gate_of_successor(lineup, placed), Gate::Pending(_))
@@ -123,7 +133,9 @@ impl<'a> Planner<'a> {
             return;
         }
 
-        // Opened before its start, the successor would end its predecessor by starting.
+        // A predecessor on a lost host serves nobody, so the successor gets connections without the
+        // gate. But not while it is starting: its start would then end the predecessor, whose host
+        // may return.
         let is_alone = self.hosts.state(from) == HostState::Lost && placed.copy.state != CopyState::Starting;
         if has_predecessor_failed || is_alone {
             return self.plan.steps.push(Step::Open(placed.id));
@@ -165,6 +177,8 @@ impl<'a> Planner<'a> {
         dependants.any(|dependant| self.is_about_to_leave(dependant, node))
     }
 
+    /// Whether a service has a container on `node` that is being relocated, or that has yet to
+    /// follow its project to another host.
     fn is_about_to_leave(&self, service: &'a Service, node: NodeId) -> bool {
         let lineup = self.lineup(service);
         let must_follow_project = !lineup.is_spread && self.has_project_left(node);

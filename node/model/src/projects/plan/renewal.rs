@@ -27,8 +27,9 @@ impl<'a> Planner<'a> {
         is_kept && !service.ties.restarts_with.is_empty() && !self.project.is_job(&service.name)
     }
 
-    /// Asks for the restart of the copy at `index` of [`Lineup::new`], if it is due. Returns what
-    /// the copy waits for before its health gate. `None`: nothing.
+    /// Carries out `restart: true` of `depends_on`: asks for a restart of the copy at `index` of
+    /// [`Lineup::new`] if the deploy has updated such a dependency since the copy's start. Returns
+    /// what the copy waits for before its health gate. `None`: nothing.
     pub(super) fn renew(
         &mut self,
         lineup: &Lineup<'a>,
@@ -46,7 +47,8 @@ impl<'a> Planner<'a> {
         }
 
         // A container that has started since the last update needs no restart.
-        let updated = needed.iter().filter_map(|name| self.updated(self.project.service(name)?)).max()?;
+        let updated =
+            needed.iter().filter_map(|name| self.last_update_of(self.project.service(name)?)).max()?;
         let older_than_ms = self.info.now.0.saturating_sub(updated.0);
         let seen = seen.filter(|seen| seen.running_ms > Some(older_than_ms))?;
 
@@ -59,8 +61,9 @@ impl<'a> Planner<'a> {
         Some("is restarting".to_owned())
     }
 
-    /// When the present deploy has last started a container of a service, if it has.
-    fn updated(&self, service: &'a Service) -> Option<LogTime> {
+    /// When the present deploy has last started a container of a service. `None`: it has not
+    /// updated the service.
+    fn last_update_of(&self, service: &'a Service) -> Option<LogTime> {
         let began = self.project.began;
         let starts = self.lineup(service).new.into_iter().filter_map(|placed| match placed.copy.state {
             CopyState::Up { since, .. } if since > began => Some(since),

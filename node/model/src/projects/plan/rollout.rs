@@ -38,12 +38,13 @@ impl<'a> Planner<'a> {
     /// `may_change`: the images are there, so containers may be added and replaced.
     pub(super) fn roll(&mut self, lineup: &mut Lineup<'a>, may_change: bool) {
         let service = lineup.service;
+        // The service has failed, and the deploy or startup goes on without it.
         if self.project.has_given_up(&service.name) {
             self.settled.insert(&service.name);
             return;
         }
         let touches_volumes = service.uses_volumes() || lineup.old.iter().any(|old| old.run.uses_volumes());
-        if self.info.has_job && touches_volumes {
+        if self.has_data_job() && touches_volumes {
             self.wait(service, "waits for the backup, restore, move or failover in progress".to_owned());
             return;
         }
@@ -63,12 +64,13 @@ impl<'a> Planner<'a> {
             return;
         }
 
+        // Only a spread service chooses among hosts. All others run on the project's host.
         let able = if lineup.is_spread { self.able(&[service]) } else { Ok(Vec::new()) };
         self.release_surplus(lineup, able.as_deref().unwrap_or_default());
-        let is_full = may_change && self.fill(lineup, &able);
+        let has_all_containers = may_change && self.fill(lineup, &able);
 
         let have_all_passed = lineup.added.is_empty() && lineup.new.iter().all(|new| new.trial.is_none());
-        if is_full && have_all_passed && lineup.old.is_empty() {
+        if has_all_containers && have_all_passed && lineup.old.is_empty() {
             self.settled.insert(&service.name);
         }
     }
@@ -81,11 +83,13 @@ impl<'a> Planner<'a> {
 
     /// Releases the containers that go at once, without waiting for a successor.
     fn release_obsolete(&mut self, lineup: &mut Lineup<'a>, may_change: bool) {
+        // The rollout then finds these containers missing, and adds fresh ones.
         let ended = Vec::from_iter(lineup.new.iter().filter(|new| self.must_restart(lineup, new)).copied());
         lineup.new.retain(|new| ended.iter().all(|other| other.id != new.id));
         self.release_all(ended);
 
-        // These are of a deploy that was rolled back or overtaken before they passed the gate.
+        // These are left from a deploy that was rolled back or overtaken before they passed the
+        // health gate.
         self.release_all(lineup.old.extract_if(.., |old| old.is_unproven()).collect());
 
         if may_change {
@@ -102,21 +106,27 @@ impl<'a> Planner<'a> {
         wanted.any(|wanted| setup.networks.iter().any(|used| wanted.network.replaces(&used.network)))
     }
 
-    /// Whether the deploy starts a copy anew that had ended, or was lost, before it.
+    /// Whether the deploy replaces a container although its version is the wanted one, because it
+    /// had ended before the deploy, or was lost with its host.
     fn must_restart(&self, lineup: &Lineup<'_>, new: &Placed<'_>) -> bool {
-        if self.project.phase != Phase::Deploying || lineup.service.is_left_alone() {
+        // A deploy of only some services leaves the others alone.
+        let is_in_deploy = self.project.phase == Phase::Deploying && !lineup.service.is_left_alone();
+        if !is_in_deploy {
             return false;
         }
+
+        // The kind of its trial tells what the container was when the deploy began.
         match new.trial_kind() {
             Some(TrialKind::Ended) => new.has_ended(),
             Some(TrialKind::Unchanged) => self.is_lost_job(lineup, new),
             Some(TrialKind::Added | TrialKind::Replacing) => false,
-            // Release 0.14 does not mark the copies that had ended.
+            // Release 0.14 puts no ended container on trial, so there its state must tell.
             None => !self.hosts.know_0_15 && (new.run.stopped || new.has_crashed()),
         }
     }
 
-    /// Whether a running job's host is lost, and the project can continue on another one.
+    /// Whether this is a running job (a service whose completion others wait for) whose host is
+    /// lost, and another host could run it.
     pub(super) fn is_lost_job(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> bool {
         self.is_running_job(lineup.service, placed)
             && self.is_on_lost_host(placed)
@@ -132,10 +142,12 @@ impl<'a> Planner<'a> {
         self.release_all(surplus);
     }
 
-    /// Takes the copies out of the lineup of a global service that their hosts should not have.
+    /// For a service with one container on each host: takes the copies that should go out of the
+    /// lineup, and returns them. `able`: the ready hosts that meet its constraints.
     fn take_global_surplus(&self, lineup: &mut Lineup<'a>, able: &[NodeId]) -> Vec<Placed<'a>> {
         let updated_hosts = lineup.updated_hosts();
         let is_on_unfit_host = |placed: &Placed<'_>| match self.hosts.states.get(&placed.copy.node) {
+            // The host has left the fleet, or is being drained.
             None | Some(HostState::Leaving) => true,
             // The host no longer meets the constraints. If none does, the containers stay.
             Some(HostState::Ready) => !able.is_empty() && !able.contains(&placed.copy.node),
@@ -149,7 +161,8 @@ impl<'a> Planner<'a> {
         surplus
     }
 
-    /// Takes the copies out of the lineup that a service with `wanted` replicas no longer needs.
+    /// Takes the copies that a service with `wanted` replicas no longer needs out of the lineup,
+    /// and returns them. A new copy is *proven* once it has passed the health gate.
     fn take_replica_surplus(&self, lineup: &mut Lineup<'a>, wanted: usize) -> Vec<Placed<'a>> {
         let proven = lineup.proven().count();
         let updated_hosts = lineup.updated_hosts();
@@ -176,6 +189,7 @@ impl<'a> Planner<'a> {
         let service = lineup.service;
         let mut replacing =
             lineup.new.iter().filter(|new| new.trial_kind() == Some(TrialKind::Replacing)).count();
+        // The old copies for which this plan has added a successor.
         let mut claimed: Vec<CopyId> = Vec::new();
 
         while self.plan.steps.len() + STEPS_PER_VACANCY <= STEPS_MAX {
@@ -194,6 +208,8 @@ impl<'a> Planner<'a> {
             if let Some(old) = vacancy.old {
                 claimed.push(old.id);
                 replacing += usize::from(old.is_up());
+                // Otherwise the old container serves until its successor has passed the health
+                // gate.
                 if !old.is_up() || self.must_stop_first(service) {
                     lineup.old.retain(|other| other.id != old.id);
                     self.release(&old);
@@ -204,8 +220,9 @@ impl<'a> Planner<'a> {
         false
     }
 
-    /// A project with `failover: manual` gets a container on a host only when its containers on
-    /// other hosts are gone. Plans that, and returns whether they are.
+    /// Returns whether the vacancy's host may get a container. With `failover: manual`, the
+    /// containers that the project gives up on other hosts must be gone first, so this plans their
+    /// removal and waits for it.
     fn vacate_other_hosts(&mut self, service: &Service, vacancy: Vacancy<'_>) -> bool {
         if let Some(host) = self.unvacated(Some(vacancy.node)) {
             self.wait_until_vacated(service, host);
@@ -224,17 +241,21 @@ impl<'a> Planner<'a> {
     /// containers of the service are being replaced already.
     fn may_add(&mut self, lineup: &Lineup<'a>, vacancy: Vacancy<'a>, replacing: usize) -> bool {
         let service = lineup.service;
+        // It replaces no running container, so only `depends_on` can hold it up.
         if vacancy.trial_kind() == TrialKind::Added {
             return self.are_needs_met(service);
         }
 
         // A running container is at stake, so `delay` and `parallelism` of `update_config` apply.
         let update = service.update;
+        // The delay counts from the project's last step, and does not apply to the first container.
         let is_pausing = !lineup.new.is_empty() && self.info.now.0 < self.project.changed.0 + update.delay_ms;
+        // A parallelism of 0 means no limit.
         let is_at_limit = update.parallelism > 0 && replacing >= update.parallelism as usize;
         if is_pausing || is_at_limit || !self.are_needs_met_and_settled(service) {
             return false;
         }
+        // In a deploy the host gets the image first, so that a failed pull costs no container.
         self.project.phase != Phase::Deploying || self.is_prepared(service, vacancy.node)
     }
 
@@ -244,6 +265,8 @@ impl<'a> Planner<'a> {
         service.stops_first(&project.services) || project.is_job(&service.name) || project.is_exclusive()
     }
 
+    /// Plans a new container for a vacancy. During a deploy or a startup it is put on trial, which
+    /// means that it must pass the health gate.
     fn add(&mut self, lineup: &mut Lineup<'a>, vacancy: Vacancy<'a>) {
         let project = self.project;
         let service = lineup.service.name.clone();
@@ -263,8 +286,8 @@ impl<'a> Planner<'a> {
         lineup.added.push(vacancy.node);
     }
 
-    /// The next container that a service lacks, or why no host can take it. `claimed`: the old
-    /// copies that this plan replaces already.
+    /// The next container that a service lacks. `Ok(None)`: it lacks none. `Err`: why no host can
+    /// take it. `claimed`: the old copies that this plan replaces already.
     fn next_vacancy(
         &self,
         lineup: &Lineup<'a>,
@@ -278,7 +301,8 @@ impl<'a> Planner<'a> {
             return Ok(None);
         }
 
-        // A spread container is replaced on its own host, as long as that host may keep it.
+        // A container of a spread service is replaced on its own host, as long as that host may
+        // keep it. A closed host takes nothing new, but updates what it has.
         let may_keep = |node: NodeId| {
             self.hosts.state(node) == HostState::Closed
                 || able.as_ref().is_ok_and(|able| able.contains(&node))
@@ -295,8 +319,9 @@ impl<'a> Planner<'a> {
     fn next_to_replace(&self, lineup: &Lineup<'a>, claimed: &[CopyId]) -> Option<Placed<'a>> {
         let mut unclaimed = Vec::from_iter(lineup.old.iter().filter(|old| !claimed.contains(&old.id)));
 
-        // The record does not say which old container a new one replaces. So each container on
-        // trial counts as the successor of one on the same host.
+        // The record does not say which old container a new one replaces. So each new one that has
+        // yet to pass the health gate counts as the successor of one on the same host. If the
+        // service stops first, the real predecessor has left the list already.
         for new in lineup.new.iter().filter(|new| new.trial.is_some()) {
             if let Some(index) = unclaimed.iter().position(|old| old.copy.node == new.copy.node)
                 && !lineup.service.stops_first(&self.project.services)
@@ -307,7 +332,8 @@ impl<'a> Planner<'a> {
         unclaimed.first().map(|old| **old)
     }
 
-    /// The next host that lacks the wanted version of a global service.
+    /// The next host that lacks the wanted version of a global service. `Ok(None)`: there is none.
+    /// `Err`: what the service waits for.
     fn next_global_vacancy(
         &self,
         lineup: &Lineup<'a>,
@@ -325,6 +351,7 @@ impl<'a> Planner<'a> {
             return Ok(Some(Vacancy { node, old }));
         }
 
+        // That no host is able only matters while no host has the wanted version.
         match able {
             Err(why) if served.is_empty() => Err(format!("waits for a host: {why}")),
             _ => Ok(None),

@@ -12,10 +12,12 @@ use crate::projects::record::{Phase, Standby};
 use crate::projects::service::Service;
 
 impl<'a> Planner<'a> {
-    /// Chooses and prepares the standby. Returns whether that is done, or there can be none.
+    /// Chooses the standby (the host that takes over if the project's host dies), and lets it fetch
+    /// images and files. Returns whether that is done, or the project needs or can have none.
     pub(super) fn prepare_standby(&mut self) -> bool {
         let Some(home) = self.home_node() else { return true };
         let services = self.services_for_standby();
+        // A test project only exists to prove a recovery point.
         if services.is_empty() || self.project.is_test() {
             return true;
         }
@@ -40,8 +42,11 @@ impl<'a> Planner<'a> {
     /// point. Without one, the standby just keeps a second copy of files and build contexts.
     fn services_for_standby(&self) -> Vec<&'a Service> {
         let services = &self.project.services;
-        let has_point = !self.info.holders.is_empty();
-        let can_fail_over = has_point || services.iter().all(|service| service.lasting_pins().is_empty());
+        // `holders` are the hosts with the newest point. Lasting pins are data that a failover
+        // needs.
+        let has_recovery_point = !self.info.holders.is_empty();
+        let can_fail_over =
+            has_recovery_point || services.iter().all(|service| service.lasting_pins().is_empty());
 
         let has_archives = |service: &Service| service.setup().archives().next().is_some();
         let is_needed =
@@ -49,16 +54,20 @@ impl<'a> Planner<'a> {
         services.iter().filter(is_needed).collect()
     }
 
+    /// Whether `node` may remain the standby of the project, whose own host is `home`.
     fn can_stay_standby(&self, node: NodeId, home: NodeId) -> bool {
+        // Projects on one network share the standby of the project that leads them, their guide.
         if let Some(of_guide) = self.standby_of_guide(home) {
             return node == of_guide;
         }
-        // A project's patience is only for the hosts of its containers.
+        // A project that waits for a lost host sees it as only silent. That wait is for the hosts
+        // of its containers, and not for its standby.
         if self.hosts.is_away(node) {
             return false;
         }
         match self.hosts.state(node) {
             HostState::Ready => self.possible_standbys(home).contains(&node),
+            // Only a ready host can be checked against the constraints.
             state => node != home && !state.must_be_left(),
         }
     }
@@ -71,8 +80,9 @@ impl<'a> Planner<'a> {
         is_possible.then_some(node)
     }
 
-    /// The better of two possible hosts that are drawn by lot. A standby adds no load, so the best
-    /// of all would be the same for every project, and would get them all in a failover.
+    /// Chooses a standby: the better of two possible hosts that are drawn by lot. A standby adds no
+    /// load, so the best of all would be the same for every project, and would get them all in a
+    /// failover.
     fn new_standby(&self, home: NodeId) -> Option<NodeId> {
         let name = self.project.name.as_str();
         let mut drawn = self.with_memory(self.possible_standbys(home));
@@ -80,8 +90,8 @@ impl<'a> Planner<'a> {
         drawn.chunks(2).find_map(|pair| self.best(pair, &BTreeMap::new()))
     }
 
-    /// The hosts that are equally good as the standby: holders of the project's newest point, and
-    /// of those the ones in another zone.
+    /// The hosts that are equally good as the standby. Of those that could run the project, it
+    /// prefers the ones that store its newest recovery point, and then the ones in another zone.
     fn possible_standbys(&self, home: NodeId) -> Vec<NodeId> {
         let mut able = self.possible_homes().unwrap_or_default();
         able.retain(|node| *node != home);

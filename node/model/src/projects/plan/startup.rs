@@ -6,15 +6,15 @@ use crate::projects::command::Step;
 use crate::projects::service::{Copies, Service};
 
 /// A service fails if it waits this long while no container is being prepared, started or tried.
-/// A project gets no backups during its job, so that must not wait for a host without end.
+/// A project gets no backups during a data job, so that must not wait for a host without end.
 const STALLED_AFTER_MS: u64 = 45_000;
 
 impl<'a> Planner<'a> {
-    /// Ends the startup when all services have started, or fails the first one that is stalled.
-    /// Call it after all services are planned.
+    /// Ends the startup after a restore, move or failover when all services have started, or fails
+    /// the first one that is stalled. Call it after all services are planned.
     pub(super) fn plan_startup(&mut self) {
         self.replace_crashed_servers();
-        let has_other_work = !self.plan.steps.is_empty() || self.info.has_job;
+        let has_other_work = !self.plan.steps.is_empty() || self.has_data_job();
         if has_other_work {
             return;
         }
@@ -30,8 +30,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// A server without a restart policy may have crashed while its database was away. Releases it,
-    /// so that the next plan adds another container.
+    /// During a startup, releases the containers that have crashed, so that the next plan adds new
+    /// ones. A server without a restart policy may have crashed while its database was away.
     fn replace_crashed_servers(&mut self) {
         let project = self.project;
         for service in &project.services {
@@ -42,8 +42,8 @@ impl<'a> Planner<'a> {
             }
 
             for placed in self.lineup(service).new {
-                // The gate judges the containers on trial, and the job has replaced those with
-                // volumes.
+                // The health gate judges the containers on trial, and the restore, move or failover
+                // has replaced those with volumes.
                 let is_left_over =
                     placed.trial.is_none() && !placed.run.stopped && !placed.run.uses_volumes();
                 if is_left_over && placed.has_crashed() {
@@ -75,8 +75,8 @@ impl<'a> Planner<'a> {
         are_all_up && self.settled.contains(service.name.as_str())
     }
 
-    /// Whether nothing is under way that could end the wait of a service. Once one service has
-    /// failed, the others get no further time.
+    /// Whether the startup has waited long enough, and nothing is under way that could end the wait
+    /// of a service. Once one service has failed, the others get no further time.
     fn is_stalled(&self) -> bool {
         let project = self.project;
         let has_failures =

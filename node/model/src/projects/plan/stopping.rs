@@ -5,7 +5,8 @@ use crate::operations::Kept;
 use crate::projects::{Service, Step};
 
 impl<'a> Planner<'a> {
-    /// Whether a service should have no running container. If so, plans the steps for that.
+    /// Whether a service should have no running container: it stands under `jobs`, or a user is
+    /// stopping it. If so, plans the steps for that, and marks its rollout as done.
     pub(super) fn rests(&mut self, lineup: &Lineup<'a>) -> bool {
         let service = lineup.service;
         if service.is_on_demand() {
@@ -19,12 +20,17 @@ impl<'a> Planner<'a> {
         true
     }
 
-    /// A job runs only in one-off containers. It may still have others from its time as a service,
-    /// or an anchor for volumes that it no longer has.
+    /// Removes the regular containers of a job, which runs only in one-off containers. They may be
+    /// left from its time as a service.
+    ///
+    /// A job with volumes keeps its *anchor*: a stopped run without a container, through which
+    /// backups and moves include those volumes.
     fn clear_job(&mut self, lineup: &Lineup<'a>) {
         let job = lineup.service;
-        if !self.info.has_job {
+        // A backup, restore or move fails if the runs with volumes change.
+        if !self.has_data_job() {
             for placed in lineup.all() {
+                // An anchor's copy is marked like one whose volumes were replaced.
                 let is_needed_anchor = job.uses_volumes() && placed.copy.was_replaced();
                 if !is_needed_anchor {
                     self.release(placed);
@@ -36,6 +42,8 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Stops a service that a user wants stopped, once those of its dependants that should stop too
+    /// have done so.
     fn stop_after_dependants(&mut self, service: &Service) {
         let own_runs: Vec<&Kept> = self.info.runs_of(&service.name).collect();
         let is_active = self.has_active_run(service);
@@ -45,6 +53,7 @@ impl<'a> Planner<'a> {
         {
             self.wait(service, format!("waits for {dependant} to stop"));
         } else if is_active || self.project.can_forget_stop(service, &own_runs) {
+            // If nothing runs, the step only takes the service off the list of pending stops.
             self.plan.steps.push(Step::Stop(service.name.clone()));
         }
     }
@@ -54,7 +63,8 @@ impl<'a> Planner<'a> {
         self.info.runs_of(&service.name).any(|run| !run.stopped && !self.project.is_done(run))
     }
 
-    /// A service that should stop too, needs this one, and may still have a running container.
+    /// The name of a service that should stop too, depends on this one directly or indirectly, and
+    /// may still have a running container.
     fn unstopped_dependant(&mut self, service: &Service) -> Option<&'a str> {
         let project = self.project;
         for other in &project.services {

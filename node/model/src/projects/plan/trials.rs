@@ -19,12 +19,15 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Judges the copy at `index` of [`Lineup::new`], and plans what follows from the verdict.
+    /// Judges the copy at `index` of [`Lineup::new`] by the health gate, and plans what follows:
+    /// its trial ends, goes on, or fails the deploy.
     fn judge_trial(&mut self, lineup: &mut Lineup<'a>, index: usize) {
         let service = lineup.service;
         let placed = lineup.new[index];
         let node = placed.copy.node;
 
+        // The host is asked only about a container that has yet to pass, or that may fail the
+        // deploy although it has passed.
         let has_crashed_in_deploy = placed.has_crashed() && self.project.phase == Phase::Deploying;
         let is_of_interest = placed.trial.is_some() || has_crashed_in_deploy;
         let seen = if is_of_interest { self.container_of(&placed) } else { None };
@@ -40,6 +43,8 @@ impl<'a> Planner<'a> {
                 lineup.new[index].trial = None;
             }
             Gate::Pending(why) => {
+                // A hidden container gets no connections. One that replaces another may get them
+                // before its trial ends, if it listens already.
                 let is_hidden = placed.trial == Some(Trial { kind: TrialKind::Replacing, is_hidden: true });
                 if is_hidden && seen.is_some_and(|seen| can_serve(service, seen)) {
                     self.plan.steps.push(Step::Open(placed.id));
@@ -59,8 +64,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// All stages of a trial, in order: a restart that is due, health, listeners, and the canary.
-    /// `None`: the deploy has no interest in the copy.
+    /// Takes the copy at `index` of [`Lineup::new`] through the stages of the health gate, up to
+    /// the first that it does not pass: a restart that is due, health, listening ports, and the
+    /// canary. `None`: there is nothing to judge, as in [`Self::judge_health`].
     fn verdict(
         &mut self,
         lineup: &Lineup<'a>,
@@ -79,7 +85,8 @@ impl<'a> Planner<'a> {
         Some(gate)
     }
 
-    /// `None`: the copy is not on trial, and has not crashed during a deploy.
+    /// Judges a container by its state, its exits and its health check. `None`: it is not on trial
+    /// (it has passed the health gate, or needs none), and no crash of it counts against a deploy.
     fn judge_health(
         &self,
         lineup: &Lineup<'a>,
@@ -92,8 +99,9 @@ impl<'a> Planner<'a> {
         let Some(kind) = placed.trial_kind() else {
             // A container that has passed still fails the deploy if it crashes before the end.
             let CopyState::Exited { code } = copy.state else { return None };
-            let counts = project.phase == Phase::Deploying && !service.is_left_alone();
-            return counts.then(|| Gate::Failed(deploy_failure::exited_with(code)));
+            // A deploy of only some services leaves the others alone.
+            let fails_deploy = project.phase == Phase::Deploying && !service.is_left_alone();
+            return fails_deploy.then(|| Gate::Failed(deploy_failure::exited_with(code)));
         };
 
         Some(match kind {
@@ -121,11 +129,13 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Whether a return to the last good deploy can undo the failure of a copy.
+    /// Whether the failure of this container should roll the project back to its last good deploy.
+    /// Otherwise the deploy goes on without the service.
     fn rolls_back(&self, service: &Service, placed: &Placed<'_>) -> bool {
         let project = self.project;
         match placed.trial_kind() {
             Some(TrialKind::Replacing) => true,
+            // All services that depend on it can do without it.
             _ if project.is_optional(&service.name) => false,
             Some(TrialKind::Added) => true,
             // The container is from before the deploy, which can only have changed its ports.

@@ -14,6 +14,7 @@ impl<'a> Planner<'a> {
     pub(super) fn keep_up(&mut self, lineup: &mut Lineup<'a>) {
         let service = lineup.service;
         let copies = Vec::from_iter(lineup.all().copied());
+        // Planted bug: a job that has completed runs again.
         longshore_core::mutant!("replace-completed-jobs" => {
             use crate::projects::command::Step;
             for placed in copies.iter().filter(|placed| placed.copy.state == CopyState::Completed) {
@@ -24,7 +25,9 @@ impl<'a> Planner<'a> {
         });
 
         // Only a deploy runs a failed job again.
-        if self.project.is_job(&service.name) && self.project.unready.contains(&service.name) {
+        let is_failed_job =
+            self.project.is_job(&service.name) && self.project.unready.contains(&service.name);
+        if is_failed_job {
             return;
         }
         for placed in copies.iter().filter(|placed| !placed.has_ended()) {
@@ -40,8 +43,10 @@ impl<'a> Planner<'a> {
             return;
         }
 
+        // The message names the data on that host, if there is any. A spread service has none.
         let pin = if lineup.is_spread { None } else { self.pin_of(service) };
         let why = self.absence(placed.copy.node, pin);
+        // A deploy cannot end while one of its containers has yet to pass the health gate.
         if placed.trial.is_some() {
             self.block(service, why);
         } else {
@@ -49,13 +54,15 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Gives one copy a new container if it needs one and may get one now.
     fn keep_up_copy(&mut self, lineup: &mut Lineup<'a>, placed: &Placed<'a>) {
         // A second container could do the job's work twice.
         if self.is_running_job(lineup.service, placed) {
             return;
         }
-        // What its successor must prove depends on how it runs now, so its host answers first.
-        if self.is_drained(placed) && self.awaits_answer(placed.copy.node) {
+        // In a drain the successor must listen and work as this container does, so the plan waits
+        // for its host's answer.
+        if self.runs_on_draining_host(placed) && self.awaits_answer(placed.copy.node) {
             return;
         }
         // The pause before its next start ends without any change in the log.
@@ -74,7 +81,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The host for a copy's next container. `None`: there is none at present.
+    /// The host for a copy's next container. `None`: there is none at present. If the copy does not
+    /// run meanwhile, a service with replicas is marked as blocked.
     fn node_for_replacement(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>) -> Option<NodeId> {
         let does_host_work = self.hosts.state(placed.copy.node).can_start();
         // A container of a global service never changes its host.
@@ -95,10 +103,12 @@ impl<'a> Planner<'a> {
 
     /// Gives a copy a new container on `node`, once the services that it needs run.
     fn replace(&mut self, lineup: &mut Lineup<'a>, placed: &Placed<'a>, node: NodeId, why: String) {
+        // No other host was found, and a new container on the same one would gain nothing.
         if node == placed.copy.node && !self.is_broken(lineup, placed) {
             return;
         }
-        // The rollout adds its successor once its host has removed it.
+        // With `failover: manual` the old container goes first. The rollout adds the successor once
+        // the old host has removed it.
         if self.must_vacate(placed, node) {
             self.release(placed);
             return;
@@ -141,8 +151,9 @@ impl<'a> Planner<'a> {
         placed.is_down() || self.replaced_owner(lineup, placed).is_some()
     }
 
-    /// The service whose namespace a copy has joined, if that service has a newer container. The
-    /// copy is then left in the namespace of a container that is gone.
+    /// The service whose namespace a copy has joined (as with `network_mode: service:...`), if that
+    /// service has a newer container. The copy is then left in the namespace of a container that is
+    /// gone.
     fn replaced_owner(&self, lineup: &Lineup<'_>, placed: &Placed<'_>) -> Option<&'a Service> {
         let own_start = placed.up_since()?;
         if lineup.service.shares.is_empty() || !lineup.is_current(placed) {
@@ -164,6 +175,7 @@ impl<'a> Planner<'a> {
             return Some(format!("{} is unavailable", self.hosts.name(node)));
         }
         if let CopyState::Down { why, .. } = &placed.copy.state {
+            // A container that is down waits for the end of its back-off.
             return placed.run.is_due(index, self.info.now).then(|| why.clone());
         }
         if host_state == HostState::Leaving {
@@ -180,13 +192,15 @@ impl<'a> Planner<'a> {
         Some(format!("{} has a new container", owner.name))
     }
 
-    /// The node for a container, or what its service waits for. `replaced`: the copy, if it exists.
+    /// The host for a new container of a service, or what the service waits for. `replaced`: the
+    /// copy that gets this container; `None` for a further copy.
     pub(super) fn node_for(
         &self,
         lineup: &Lineup<'_>,
         replaced: Option<&Placed<'_>>,
     ) -> Result<NodeId, String> {
         let service = lineup.service;
+        // Only a spread service chooses among hosts. All others run on the project's host.
         if !lineup.is_spread {
             return self.home_for(service);
         }
@@ -201,7 +215,7 @@ impl<'a> Planner<'a> {
         if service.has_host_port() {
             able.retain(|node| !containers_on.contains_key(node));
         }
-        // The same failure would happen there again.
+        // The copy leaves its host if it can, since the same failure could happen there again.
         if let Some(failed) = replaced
             && able.len() > 1
         {
@@ -221,8 +235,8 @@ impl<'a> Planner<'a> {
 
         // If this plan lets the project follow its volumes, the record still names their old host.
         let follows_volumes = self.project.home != Some(home) && service.uses_volumes();
-        let elsewhere = self.project.data_of(service).into_iter().find(|(_, node)| *node != home);
-        if let Some((pin, node)) = elsewhere
+        let data_elsewhere = self.project.data_of(service).into_iter().find(|(_, node)| *node != home);
+        if let Some((pin, node)) = data_elsewhere
             && !follows_volumes
         {
             return Err(self.absence(node, Some(pin)));
@@ -244,6 +258,8 @@ impl<'a> Planner<'a> {
         let name = self.hosts.name(node);
         match pin {
             Some(pin) => host_wait::for_data(&name, pin),
+            // With `failover: manual` nothing moves until the operator removes the host. Without a
+            // quorum, only a recovery can do that.
             None if self.project.is_exclusive() && self.hosts.lack_a_quorum => {
                 host_wait::for_removal(&name, "see `longshore recover plan`")
             }

@@ -212,16 +212,18 @@ impl Hosts {
         let mut remaining = Cow::Borrowed(&self.candidates);
         for places in constraints.into_iter().filter(|places| **places != unconstrained) {
             let hosts = remaining.to_mut();
+            // `on` lists the allowed hosts. An empty list allows all.
             hosts.retain(|host| places.on.is_empty() || places.on.contains(&host.node));
             let able = eligible(hosts, &places.requirements).map_err(|error| error.to_string())?.all();
             let able = BTreeSet::from_iter(able);
             hosts.retain(|host| able.contains(&host.node));
         }
+        // Also without any constraint, this drops the hosts that are not ready.
         Ok(eligible(&remaining, &unconstrained.requirements).map_err(|error| error.to_string())?.all())
     }
 
     /// Of the nodes `among`, the one with the fewest containers in `containers_on`, and then the
-    /// least load.
+    /// least load. `lot` is the seed that breaks ties. `None`: none of them is ready.
     pub(super) fn best(
         &self,
         among: &[NodeId],
