@@ -33,10 +33,11 @@ fn runs_on(generation: &Generation, volumes: &BTreeMap<String, String>) -> Vec<R
     runs
 }
 
-/// The engine's names of those `volumes` of the `old` generation that the fleet may delete later.
-/// The user's own volumes stay, and so do those that the `new` generation goes on using.
+/// The names on the engine of those `volumes` of the `old` generation that the fleet may delete
+/// later. The user's own volumes stay, and so do those that the `new` generation goes on using.
 ///
-/// `volumes_in_use` are the volumes that a run has used until the switch.
+/// `volumes_in_use` are the volumes that a run has used until the switch. Both maps lead from the
+/// name that users gave a volume to its name on the engine.
 fn expiring_volumes(
     volumes: &BTreeMap<String, String>,
     volumes_in_use: &BTreeMap<String, String>,
@@ -45,7 +46,8 @@ fn expiring_volumes(
 ) -> Vec<String> {
     let mut expiring = Vec::new();
     for (given, on_engine) in volumes {
-        // Without a run, nothing tells whether the user has created the volume.
+        // A volume with its original name may be the user's. Only the compose settings of a run
+        // that uses it could tell.
         let may_be_external = given == on_engine && !volumes_in_use.contains_key(given);
         let mut runs = old.runs.iter().chain(&new.runs);
         let belongs_to_user = may_be_external || runs.any(|run| is_external(&run.spec.container, on_engine));
@@ -57,8 +59,9 @@ fn expiring_volumes(
     expiring
 }
 
-/// Makes a [`Kept`] from a saved plan, for code that reads runs. The group does not keep this run,
-/// and its one copy on `node` is down. `position` tells such runs apart.
+/// Makes a stand-in [`Kept`] (the record of a service that the fleet keeps running) from a saved
+/// plan, for code that only reads such records. The group does not store it, and its one container
+/// on `node` is down. `position` gives each stand-in an id of its own.
 pub(crate) fn unkept_run(session: &Session, plan: RunPlan, node: NodeId, position: u32) -> Kept {
     let run = OperationId { index: 0, position, partition: session.name.partition() };
     let copy = KeptCopy {
@@ -81,7 +84,8 @@ impl Stored {
         self.archive.insert(number, Archived { generation, values: self.previous.take() });
     }
 
-    /// The runs, volumes and state that a return to this generation brings back.
+    /// The runs, volumes and state that a return to the retained generation with this number brings
+    /// back. A generation is the set of volumes that the session used between two switches.
     pub(super) fn archived(&self, number: u32, operations: &Operations) -> Result<Archived, SessionError> {
         let session = &self.session;
         let listed = session.generations.get(number).ok_or(SessionError::NothingToUndo)?;
@@ -96,7 +100,7 @@ impl Stored {
             volumes.clone_from(&session.volumes);
         }
         volumes.extend(listed.volumes.clone());
-        // The map has only the volumes that were renamed.
+        // The map lists only the volumes whose name on the engine differs from their given name.
         volumes.retain(|given, on_engine| given != on_engine);
         Ok(archived)
     }
@@ -111,23 +115,27 @@ impl Stored {
         Archived { generation: Generation { home: listed.home, runs, ..present }, values: None }
     }
 
-    /// The session as it would be after a return to this generation.
+    /// The session as it would be after a return to the retained generation with this number.
+    /// `None`: there is no such generation.
     pub(super) fn info_of(&self, number: u32, operations: &Operations, now: LogTime) -> Option<SessionInfo> {
         let Archived { generation, values } = self.archived(number, operations).ok()?;
         let Generation { home, runs, volumes } = generation;
         let session = Session { home, volumes, ..self.session.clone() };
         let mut kept = Vec::new();
+        // A run needs a node, and a generation without volumes has none.
         if let Some(home) = home {
             for (position, plan) in (0..).zip(runs) {
                 kept.push(unkept_run(&session, plan, home, position));
             }
         }
+        // A generation without a state of its own shares the present one.
         let values = values.unwrap_or_else(|| self.values.clone());
         Some(SessionInfo { session, runs: kept, values, now })
     }
 
-    /// Lists the `old` generation as retained, and lets the volumes that the `new` one replaces
-    /// expire at `until`. Call it before the session takes the new generation's home and volumes.
+    /// Lists the `old` generation (the volumes in use until this switch) as retained for an undo.
+    /// Those of its volumes that the `new` one replaces expire at `until`. Call it before the
+    /// session takes the new generation's home and volumes.
     pub(super) fn retain_generation(
         &mut self,
         context: &Context<'_>,
@@ -176,16 +184,18 @@ impl Stored {
         self.list(listed, old);
     }
 
-    /// The node of each volume that `new` replaces, whether or not a run uses it.
+    /// The node of each volume that the `new` generation replaces, whether or not a run uses it.
+    /// The keys are the names that users gave the volumes.
     fn places_of_replaced(&self, context: &Context<'_>, new: &Generation) -> BTreeMap<String, NodeId> {
         let session = &self.session;
-        if session.job.as_ref().is_some_and(|job| matches!(job.task, Task::Copy | Task::Test)) {
+        if session.job.as_ref().is_some_and(|data_job| matches!(data_job.task, Task::Copy | Task::Test)) {
             // The volumes with these names belong to the original.
             return BTreeMap::new();
         }
 
         let used_by_new = new.used_volumes();
         let mut candidates = Vec::from_iter(used_by_new.keys().chain(new.volumes.keys()));
+        // On the same node, a volume is also replaced if `new` no longer maps its given name.
         if new.home == session.home {
             candidates.extend(session.volumes.keys());
         }
@@ -209,14 +219,15 @@ impl Stored {
             return Some(*node);
         }
         let session = &self.session;
+        // The volume is the session's if a switch has renamed it, or if the newest point has it.
         let is_own = session.volumes.contains_key(given) || session.covered.contains_key(given);
         if is_own { session.home } else { None }
     }
 
     /// Adds a generation to the list and to the archive. The next undo returns to it.
     fn list(&mut self, listed: RetainedGeneration, archived: Archived) {
-        // A move keeps the state, so the generation that it leaves has no state of its own. It gets
-        // one when the shared state is replaced.
+        // `values: None` means that a generation shares the present state, as after a move. If this
+        // switch replaces that state, each such generation gets a copy of the old one.
         for earlier in self.archive.values_mut().filter(|earlier| earlier.values.is_none()) {
             earlier.values.clone_from(&archived.values);
         }
@@ -229,14 +240,14 @@ impl Stored {
     /// else the job's new one. Call it before the session counts the switch.
     pub(super) fn note_present_generation(&mut self, context: &Context<'_>, returns_to: Option<u32>) {
         let present = returns_to.unwrap_or(self.session.next_generation());
-        let Session { generations, job, .. } = &mut self.session;
+        let Session { generations, job: data_job, .. } = &mut self.session;
         generations.present = Some(present);
         generations.start = match returns_to {
             Some(number) => generations.get(number).and_then(|listed| listed.start.clone()),
-            None => job.as_ref().map(|job| Start {
-                task: job.task.clone(),
+            None => data_job.as_ref().map(|data_job| Start {
+                task: data_job.task.clone(),
                 unix_ms: context.unix_ms,
-                point_ms: job.source.as_ref().map_or(context.unix_ms, |point| point.unix_ms),
+                point_ms: data_job.source.as_ref().map_or(context.unix_ms, |point| point.unix_ms),
             }),
         };
 
@@ -244,8 +255,8 @@ impl Stored {
         self.unlist(|listed| {
             let is_present = Some(listed.number) == returns_to;
             let has_expired = listed.until <= context.now;
-            // A generation without volumes stands for the keys of a cache, which only the next undo
-            // finds.
+            // A generation without a home has no volumes. It only stands for the keys of a cache,
+            // which no undo but the next one can find.
             let is_useless = listed.home.is_none() && Some(listed.number) != next_undo;
             is_present || has_expired || is_useless
         });
@@ -263,6 +274,7 @@ impl Stored {
             self.unlist(|listed| listed.number == number);
         }
 
+        // Newest first, so that the oldest entries are the ones beyond the limit.
         let mut bytes = 0;
         for listed in self.session.generations.retained.iter().rev() {
             let Some(Archived { generation, values }) = self.archive.get(&listed.number) else { continue };
@@ -281,7 +293,8 @@ impl Stored {
     }
 
     /// The retained generation that a new undo or save works on. `named` is the one that its
-    /// request names.
+    /// request names; an undo has a default. `None`: the task is another one, or the generation is
+    /// missing or has expired.
     pub(super) fn choose_generation(
         &self,
         task: &Task,
@@ -291,6 +304,7 @@ impl Stored {
         let generations = &self.session.generations;
         let number = match task {
             Task::Undo => {
+                // Planted bug: an undo ignores the generation that the user has named.
                 longshore_core::mutant!("undo-to-the-last-generation" => {
                     return generations.get(generations.undo?);
                 });
@@ -306,6 +320,7 @@ impl Stored {
     /// container would mount a volume by its given name, and so start on the data that a switch has
     /// replaced.
     pub(super) fn names_are_needed(&self, context: &Context<'_>) -> bool {
+        // Planted bug: a removed session forgets which volumes have its data.
         longshore_core::mutant!("forget-the-names-of-volumes" => return false);
         let session = &self.session;
         let has_runs = context.operations.stateful(&session.name).next().is_some();

@@ -267,6 +267,8 @@ impl BackupSettings {
         changed.set(setting.clone()).is_ok() && changed == *self
     }
 
+    /// Replaces one setting.
+    ///
     /// # Errors
     /// A sentence that says what is wrong.
     pub(super) fn set(&mut self, setting: BackupSetting) -> Result<(), &'static str> {
@@ -328,7 +330,8 @@ impl Backup {
         self.due_copy_or_drill(copy, newest, now).or_else(|| self.due_prune(copy?, now))
     }
 
-    /// A prune is a task of its own only after a copy has failed to delete the old points.
+    /// Returns a prune (the deletion of old points in the target) if one is due. Each copy prunes
+    /// too, so a prune is a task of its own only after a copy has failed at that.
     fn due_prune(&self, copy: &OffsiteCopy, now: LogTime) -> Option<OffsiteTaskKind> {
         let last = copy.failed_prune.as_ref()?;
         if self.has_last_copy_failed() {
@@ -345,6 +348,8 @@ impl Backup {
         self.last_copy.as_ref().is_some_and(|last| last.error.is_some())
     }
 
+    /// Returns a copy of the `newest` point to the target if that is due, or else a drill (a test
+    /// restore) if that is due. `copy` is the session's newest copy in the target.
     fn due_copy_or_drill(
         &self,
         copy: Option<&OffsiteCopy>,
@@ -362,7 +367,8 @@ impl Backup {
         (can_drill && self.is_drill_due(now)).then_some(OffsiteTaskKind::Drill)
     }
 
-    /// The time from the last copy to the next one. `None`: the session has opted out of copies.
+    /// The time from the last off-site copy to the next one. `None`: the session has opted out of
+    /// copies. An urgent copy does not check that setting.
     fn copy_interval_ms(&self, copy: Option<&OffsiteCopy>, newest: Option<&Point>) -> Option<u64> {
         let has_failed = self.has_last_copy_failed();
         // The first copy of data, and the copy of a deploy's point, do not wait.
@@ -371,10 +377,12 @@ impl Backup {
         let is_urgent = (target_lacks_data || is_of_a_deploy) && !has_failed;
         let every_ms = if is_urgent { 0 } else { self.settings.offsite.as_ref()?.every_ms };
 
+        // With nothing to upload, a copy only extends the locks of what the target has.
         let has_new_point = newest.is_some_and(|point| copy.is_none_or(|copy| copy.point != point.id));
         Some(if has_failed || has_new_point { every_ms } else { LOCK_RENEWAL_MS })
     }
 
+    /// Whether a drill, which is a test restore from the target, is due.
     fn is_drill_due(&self, now: LogTime) -> bool {
         match (self.settings.drill_ms, &self.last_drill) {
             // Without regular drills, only a user's request begins one.

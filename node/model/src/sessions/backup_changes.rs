@@ -45,12 +45,14 @@ impl Session {
         Ok(SessionReply::Done)
     }
 
+    /// Applies a change to the session's off-site tasks, its warm standby, or its notes on points.
     pub(super) fn change_backup(&mut self, context: &Context<'_>, change: BackupChange) -> Replied {
         let backup = &mut **self.backup;
         let now = context.now;
         match change {
             // Offsite tasks.
             BackupChange::Assign { former, new } => {
+                // `former` is the task that the sender has seen. Another one may have come since.
                 if backup.task.as_ref().map(|task| task.id) != former {
                     return Err(SessionError::Changed);
                 }
@@ -89,9 +91,9 @@ impl Session {
         }
     }
 
-    /// Notes that `node` is about to write a point into its warm volumes, and replies with their
-    /// names. The node gets new volumes if it asks to begin `afresh`, or if the present ones do not
-    /// fit.
+    /// Notes that `node` is about to write a point into its warm volumes (the standby's copies of
+    /// `volumes`), and replies with their names. The node gets new volumes if it asks to begin
+    /// `afresh`, or if the present ones do not fit.
     fn begin_applying(
         &mut self,
         context: &Context<'_>,
@@ -104,7 +106,8 @@ impl Session {
             return Err(SessionError::Changed);
         }
 
-        // Volumes that were left between two points are of no use.
+        // The present volumes are reused only if their last write was finished (`applying` is
+        // `None`). Otherwise they are a mix of two points.
         volumes.sort();
         if !afresh
             && let Some(warm) = &mut self.backup.warm
@@ -123,8 +126,8 @@ impl Session {
         Ok(SessionReply::Staged(volumes))
     }
 
-    /// Gives the warm volumes to the job as its new generation, if they are on the job's target and
-    /// still contain `point`.
+    /// Gives the warm standby's volumes to the job as the new volumes that it switches to, if they
+    /// are on the job's target and still contain `point`.
     pub(super) fn take_warm(&mut self, now: LogTime, point: PointId) -> Replied {
         let target = self.job.as_ref().ok_or(SessionError::Outdated)?.target;
         let is_usable = |warm: &mut WarmStandby| {
@@ -152,6 +155,8 @@ impl Backup {
         last.is_hastened = true;
     }
 
+    /// Forgets the off-site copy and its drills, unless the copy has volumes. A copy without them
+    /// has only a project's definition.
     fn forget_copy_without_data(&mut self) {
         if self.copy.as_ref().is_some_and(|copy| copy.has_data) {
             return;
@@ -175,7 +180,8 @@ impl Backup {
         Ok(())
     }
 
-    /// Records the outcome of the present offsite task, and ends the task.
+    /// Records the outcome of the present offsite task, and ends the task. A successful copy or
+    /// prune reports what the target has; a successful drill reports `None`.
     fn end_task(
         &mut self,
         id: JobId,
@@ -188,6 +194,7 @@ impl Backup {
             OffsiteTaskKind::Drill => {
                 self.last_drill = Some(attempt_after(self.last_drill.as_ref(), began, error));
                 if outcome.is_ok() {
+                    // A drill can pass without proving a restore. `inconclusive` then says why.
                     self.proved_ms = if self.inconclusive.is_none() { Some(unix_ms) } else { None };
                 }
             }
@@ -201,6 +208,7 @@ impl Backup {
                 let attempt = attempt_after(self.failed_prune(), began, error);
                 if let Some(copy) = &mut self.copy {
                     if let Ok(Some(pruned)) = outcome {
+                        // A prune leaves the newest point alone, so that lacks the same things.
                         *copy = OffsiteCopy { lacks: copy.lacks.take(), failed_prune: None.into(), ..pruned };
                     } else {
                         *copy.failed_prune = Some(attempt);
@@ -212,9 +220,10 @@ impl Backup {
         Ok(())
     }
 
-    /// Records a successful copy, whose task `began` at this time.
+    /// Records a successful off-site copy, whose task `began` at this time.
     fn note_copy(&mut self, copy: OffsiteCopy, began: LogTime) {
-        // A drill proves only the target that it has read.
+        // A drill (a test restore) proves only the target that it has read, so a new target needs a
+        // new drill. A user's request for one stays.
         let is_new_target = self.copy_in(&copy.target, copy.writer).is_none();
         if is_new_target {
             self.last_drill.take_if(|last| !last.is_hastened);

@@ -48,6 +48,7 @@ pub fn rank_holders(
     let is_home = move |candidate: &HolderCandidate<'_>| Some(candidate.node) == home;
     let mut zones_with_data =
         Vec::from_iter(candidates.iter().filter(|candidate| is_home(candidate)).map(|home| home.zone));
+    // Only a fleet this small has too few other nodes.
     let home_may_hold = candidates.len() <= HOLDERS;
     candidates.retain(|candidate| candidate.is_up && (home_may_hold || !is_home(candidate)));
 

@@ -330,7 +330,8 @@ impl SessionInfo {
     }
 }
 
-/// The node of these runs. Fails unless each run has one copy, and all are on the same node.
+/// The node of these runs, or `None` if there are no runs. Fails unless each run has one copy
+/// (container), and all are on the same node.
 pub(super) fn home_of<'a>(runs: impl Iterator<Item = &'a Kept>) -> Result<Option<NodeId>, SessionError> {
     let mut home = None;
     for run in runs {

@@ -14,6 +14,7 @@ use crate::operations::SessionId;
 
 impl Encode for Session {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        // No session has an empty name, so an empty text tells that the failover comes first.
         if let Some(failover) = &self.failover {
             ("", failover).encode(encoder)?;
         }
@@ -32,6 +33,7 @@ impl<Context> Decode<Context> for Session {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let mut name = SessionId::decode(decoder)?;
         let mut failover = None;
+        // No session has an empty name, so an empty text tells that the failover comes first.
         let begins_with_failover = name.as_str().is_empty();
         if begins_with_failover {
             failover = Some(Decode::decode(decoder)?);

@@ -104,22 +104,28 @@ impl Session {
     /// Whether no container has written since the newest point, and none can.
     pub fn is_wholly_saved(&self) -> bool {
         let Some((auto, point)) = self.failover.as_ref().zip(self.newest()) else { return false };
+        // An idle epoch means that no container runs, and none can start until the home arms the
+        // session again.
         let is_idle = auto.lease.is_some_and(|(_, epoch)| is_idle_epoch(epoch));
+        // Planted bug: an idle session counts as saved, even without a point of its last writes.
         longshore_core::mutant!("hand-over-without-a-last-point" => return is_idle);
 
-        // After a hand-over, only a point that began later has the containers' last writes.
+        // In a hand-over, a home without an engine has ended the containers. Only a point that
+        // began later has their last writes. Both values are places in the log.
         let PointId(point_began) = point.id;
         let has_last_writes = !*auto.is_handed_over || point_began > auto.changed;
+        // A point from before `points_from` has data that a restore has discarded.
         is_idle && has_last_writes && point.taken >= auto.points_from
     }
 
-    /// Whether the home must take a last point, so that the session can leave without a loss. A
-    /// home that has failed at that point counts as dead.
+    /// Whether the home has ended the containers for lack of an engine (a *hand-over*), and must
+    /// still take a last point, so that the session can leave without a loss. False once an attempt
+    /// at that point has failed: the home then counts as dead.
     pub fn awaits_last_point(&self) -> bool {
         let Some(auto) = &self.failover else { return false };
         let is_handed_over = *auto.is_handed_over && auto.lease.is_some();
-        let is_failed_last_point = |job: &EndedJob| {
-            job.id > auto.changed && job.error.is_some() && matches!(job.task, Task::Point { .. })
+        let is_failed_last_point = |ended: &EndedJob| {
+            ended.id > auto.changed && ended.error.is_some() && matches!(ended.task, Task::Point { .. })
         };
         is_handed_over && !self.is_wholly_saved() && !self.ended.iter().any(is_failed_last_point)
     }
@@ -131,6 +137,7 @@ impl Session {
         match self.failover_point(runs, now, now) {
             Ok(_) => false,
             Err(Stays::TooOften) => true,
+            // The next point cures both, unless points fail.
             Err(Stays::NoPoint | Stays::LosesMoreThan(_)) => points_fail,
         }
     }
@@ -146,6 +153,7 @@ impl Session {
         if recent_failovers >= FAILOVERS_MAX {
             return Err(Stays::TooOften);
         }
+        // A point is of no use if a later restore has discarded its data, or if it lacks a volume.
         let has_discarded_data = point.taken < auto.points_from;
         if has_discarded_data || self.uncovered(point, runs).is_some() {
             return Err(Stays::NoPoint);
@@ -170,20 +178,22 @@ impl Session {
     /// failover may use.
     pub(super) fn disarm_after_switch(&mut self, context: &Context<'_>) {
         let newest = self.newest().map(|point| point.id);
-        let (Some(auto), Some(job)) = (&mut self.failover, &self.job) else { return };
+        let (Some(auto), Some(data_job)) = (&mut self.failover, &self.job) else { return };
 
         // No container has written to the new volumes yet, so the session is idle. But a switch
         // back, in the step `Verify`, returns to volumes with writes that no point has.
         let knows_idle_epochs = context.level >= FormatLevel::V0_27;
-        let is_idle = knows_idle_epochs && job.step != Step::Verify;
+        let is_idle = knows_idle_epochs && data_job.step != Step::Verify;
         let lease = if is_idle { self.home.map(|home| (home, new_idle_epoch(context))) } else { None };
         auto.set_lease(context, lease);
 
-        // Without a last attempt, the next point is due at once.
-        let has_restored_newest = job.source.as_ref().map(|point| point.id) == newest;
-        match job.task {
+        // Below, clearing `last_attempt` makes the next point due at once.
+        let has_restored_newest = data_job.source.as_ref().map(|point| point.id) == newest;
+        match data_job.task {
+            // A move loses nothing, so all points stay usable.
             Task::Move => {}
             Task::AutoFailover { .. } if has_restored_newest => {
+                // Counts this failover, for the limit on failovers in a row.
                 let surplus = auto.happened.len().saturating_sub(FAILOVERS_MAX - 1);
                 auto.happened.drain(..surplus);
                 auto.happened.push(context.now);
@@ -249,6 +259,8 @@ impl Stored {
         Ok(auto)
     }
 
+    /// Applies a change of automatic failover. To *arm* the session is to bind its containers to
+    /// one epoch of the home's lease; only the end of that epoch allows a failover.
     pub(super) fn change_failover(&mut self, context: &Context<'_>, change: FailoverChange) -> Replied {
         match change {
             FailoverChange::SetWait { wait_ms } => {
@@ -262,13 +274,15 @@ impl Stored {
             }
             FailoverChange::Arm { seen, node, epoch, term } => {
                 // A failover of this epoch counts on the times with which it has begun.
-                if self.session.job.as_ref().is_some_and(|job| job.task == Task::AutoFailover { epoch }) {
+                let data_job = self.session.job.as_ref();
+                if data_job.is_some_and(|data_job| data_job.task == Task::AutoFailover { epoch }) {
                     return Err(SessionError::Changed);
                 }
                 let auto = self.arm(context, seen, Some((node, epoch)))?;
                 *auto.term = Some(term);
             }
             FailoverChange::HandOver { seen, node } => {
+                // The containers have ended, so an idle epoch replaces the lease.
                 let auto = self.arm(context, seen, Some((node, new_idle_epoch(context))))?;
                 *auto.is_handed_over = true;
             }
@@ -278,8 +292,10 @@ impl Stored {
                 if !is_armed_with_epoch {
                     return Err(SessionError::Changed);
                 }
+                // An operator has said that the home is off, so neither lease nor wait is left.
                 *auto.term = Some(Term::OVER);
             }
+            // A user accepts the loss of the writes that failovers have left behind until then.
             FailoverChange::Accept { until } => self.session.set_aside.retain(|entry| entry.switched > until),
         }
         Ok(SessionReply::Done)

@@ -65,6 +65,7 @@ impl Generations {
 impl Session {
     /// The number of the generation that is in use.
     pub fn generation(&self) -> u32 {
+        // Without a recorded number, each switch has made one generation after the first.
         self.generations.present.unwrap_or(self.switches + 1)
     }
 
@@ -84,9 +85,11 @@ impl Session {
         self.volumes.get(given).map_or(given, String::as_str)
     }
 
-    /// Lists what a release before 0.26.0 has kept for an undo, and returns it with its number.
+    /// Moves the one generation that a release before 0.26.0 has kept for an undo into the list of
+    /// retained generations. Returns it with its number, or `None` if there is none.
     pub fn adopt_previous(&mut self) -> Option<(u32, Generation)> {
         let (previous, until) = self.previous.take()?;
+        // Such a release made one generation with each switch, so this is the last but one.
         let number = self.switches;
         self.generations.undo = Some(number);
         self.generations.retained.push(RetainedGeneration {
@@ -101,11 +104,13 @@ impl Session {
         Some((number, previous))
     }
 
-    /// The wall clock from which on the present generation may have writes that `other` lacks.
-    /// `None`: an earlier release has not recorded it.
+    /// The wall-clock time from which the present generation of volumes may have writes that the
+    /// retained generation `other` lacks. `None`: a release before 0.26.0 has replaced `other`, and
+    /// has not recorded when.
     pub fn diverged_ms(&self, other: &RetainedGeneration) -> Option<u64> {
         let present = self.generation();
         let present_start = self.generations.start.as_ref();
+        // For each generation, the switch that has created it, if that is known.
         let mut starts: BTreeMap<u32, Option<&Start>> = BTreeMap::new();
         for listed in &self.generations.retained {
             starts.insert(listed.number, listed.start.as_ref());
@@ -118,15 +123,18 @@ impl Session {
         for (&number, start) in starts.iter().rev() {
             let Some(start) = start else { continue };
             if number > other.number {
+                // This generation was created after `other`, so `other` has none of its writes.
                 since_ms = since_ms.min(start.unix_ms);
                 continue;
             }
+            // An ancestor was in use before the point that has filled the present generation.
             let is_ancestor =
                 number < present && present_start.is_some_and(|own| own.point_ms >= start.unix_ms);
             if number == present || is_ancestor {
                 break;
             }
-            // `other` may stem from this generation, which lacks the writes after its point.
+            // `other` may be this generation or stem from it. This one was filled from a point, and
+            // lacks what was written between that point and its own start.
             since_ms = since_ms.min(start.point_ms);
         }
         Some(since_ms)
@@ -140,16 +148,18 @@ impl Session {
         let Some(until) = volume.until else { return false };
         let fills_volumes = |task: &Task| task.steps().contains(&Step::Fill);
 
+        let data_job = self.job.as_ref();
         let by_present_job =
-            self.job.as_ref().is_some_and(|job| fills_volumes(&job.task) && job.began <= until);
-        let by_ended_job = self.ended.iter().any(|job| {
-            let began = LogTime(job.ended.0.saturating_sub(job.took_ms));
-            fills_volumes(&job.task) && (began..=job.ended).contains(&until)
+            data_job.is_some_and(|data_job| fills_volumes(&data_job.task) && data_job.began <= until);
+        let by_ended_job = self.ended.iter().any(|data_job| {
+            let began = LogTime(data_job.ended.0.saturating_sub(data_job.took_ms));
+            fills_volumes(&data_job.task) && (began..=data_job.ended).contains(&until)
         });
         by_present_job || by_ended_job
     }
 
-    /// Lets these volumes expire at `until`, or with the last generation that has them.
+    /// Lets these volumes of `node` expire at `until`, or later if a retained generation that has
+    /// them lasts longer.
     pub(super) fn retain_volumes(&mut self, node: NodeId, volumes: Vec<String>, until: LogTime) {
         for volume in volumes {
             longshore_core::mutant!("expire-replaced-volumes-at-once" => {

@@ -209,6 +209,7 @@ impl DataJob {
 
     /// Whether there are containers that must be stopped before the switch.
     pub(super) fn needs_stop(&self) -> bool {
+        // Planted bug: the new containers start while the old ones still run.
         longshore_core::mutant!("switch-without-a-stop" => return false);
         !self.runs.is_empty() && !self.task.holds_throughout()
     }

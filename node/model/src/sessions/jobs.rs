@@ -37,7 +37,9 @@ struct Route {
 }
 
 impl Stored {
-    /// Begins a job. `generation` is the retained generation that the request names, if any.
+    /// Begins a data job, such as a backup, restore or move, unless the session has one.
+    /// `generation` is the retained generation (an earlier set of volumes) that the request names,
+    /// if any.
     pub(super) fn begin(
         &mut self,
         context: &Context<'_>,
@@ -52,6 +54,7 @@ impl Stored {
         if session.job.is_some() {
             return Err(SessionError::Busy);
         }
+        // The sender has checked its request against a home and a version, which must still hold.
         if request.checked.is_some_and(|checked| checked != (home, session.version)) {
             return Err(SessionError::Changed);
         }
@@ -59,6 +62,7 @@ impl Stored {
         limits::check_runs(&containers, context.level)?;
         session.check_epoch(&request.task, home)?;
 
+        // A session without a record has version 0, and gets version 1 with this command.
         let version = session.version.max(1);
         let chosen = self.choose_generation(&request.task, generation, now);
         let Route { source, target } = self.route(&request, home, chosen, context)?;
@@ -97,7 +101,8 @@ impl Stored {
         Ok(SessionReply::Begun(context.id))
     }
 
-    /// Checks a request against its task, and finds the job's source and target. `chosen` is the
+    /// Checks a request against its task, and finds the job's source point and target node. `home`
+    /// is the node of the session's containers with volumes, if it has any. `chosen` is the
     /// retained generation of an undo or a save.
     fn route(
         &self,
@@ -145,7 +150,7 @@ impl Stored {
                 Route { source: Some(request.required_source()?), target: request.target_other_than(home)? }
             }
 
-            // A copy must not overwrite a session that exists.
+            // A copy must not overwrite a session that exists: one with a record, or with runs.
             Task::Copy | Task::Test if session.version > 0 || home.is_some() => {
                 return Err(SessionError::Changed);
             }
@@ -182,45 +187,47 @@ impl Stored {
     }
 
     /// The session's job, unless the job with this id has ended.
-    fn job(&mut self, id: JobId) -> Result<&mut DataJob, SessionError> {
-        self.session.job.as_mut().filter(|job| job.id == id).ok_or(SessionError::Outdated)
+    fn data_job(&mut self, id: JobId) -> Result<&mut DataJob, SessionError> {
+        self.session.job.as_mut().filter(|data_job| data_job.id == id).ok_or(SessionError::Outdated)
     }
 
     pub(super) fn cancel(&mut self, context: &mut Context<'_>, id: JobId, why: String) -> Replied {
-        self.job(id)?;
+        self.data_job(id)?;
         Ok(self.fail(context, why))
     }
 
     /// Lets the job begin again on another target. The new token shuts out the old target.
     pub(super) fn retarget(&mut self, now: LogTime, id: JobId, node: NodeId) -> Replied {
-        let job = self.job(id)?;
-        if !job.can_retarget() || job.home == Some(node) {
+        let data_job = self.data_job(id)?;
+        if !data_job.can_retarget() || data_job.home == Some(node) {
             return Err(SessionError::Outdated);
         }
-        job.target = node;
-        job.step = Step::Validate;
-        job.not_before = now;
-        job.token += 1;
+        data_job.target = node;
+        data_job.step = Step::Validate;
+        data_job.not_before = now;
+        data_job.token += 1;
         Ok(SessionReply::Done)
     }
 
-    /// Gives `node` a new token for the present step.
+    /// Lets `node` begin an attempt at the job's present step, and replies with a new token. Only
+    /// reports with that token count.
     ///
     /// A node does one step of a session at a time. So a claim proves that the node's earlier
     /// attempt has ended, and needs to wait for no lease.
     pub(super) fn claim(&mut self, now: LogTime, node: NodeId) -> Replied {
-        let job = self.session.job.as_mut().ok_or(SessionError::Outdated)?;
-        if job.node() != node || now < job.not_before {
+        let data_job = self.session.job.as_mut().ok_or(SessionError::Outdated)?;
+        if data_job.node() != node || now < data_job.not_before {
             return Err(SessionError::Outdated);
         }
-        job.token += 1;
+        data_job.token += 1;
 
-        // What an interrupted attempt has left behind: stopped containers, and a part of the state.
-        if job.step == Step::Capture {
-            job.holds_runs = false;
+        // Clears what an interrupted attempt has left behind: the hold that keeps the containers
+        // stopped, and a part of the state for the switch.
+        if data_job.step == Step::Capture {
+            data_job.holds_runs = false;
         }
         self.staged.clear();
-        Ok(SessionReply::Claimed { job: job.id, token: job.token })
+        Ok(SessionReply::Claimed { job: data_job.id, token: data_job.token })
     }
 
     /// Applies a node's report on the present step, if the node has the present token.
@@ -231,16 +238,16 @@ impl Stored {
         token: u32,
         report: Report,
     ) -> Replied {
-        let job = self.job(id)?;
-        if job.token != token {
+        let data_job = self.data_job(id)?;
+        if data_job.token != token {
             return Err(SessionError::Outdated);
         }
 
-        let is_move = job.task == Task::Move;
-        match (job.step, report) {
+        let is_move = data_job.task == Task::Move;
+        match (data_job.step, report) {
             // Reports during a step.
             (_, Report::Progress(progress)) => {
-                job.progress = JobProgress { doing: clipped(progress.doing), ..progress }
+                data_job.progress = JobProgress { doing: clipped(progress.doing), ..progress }
             }
             (Step::Capture | Step::Stop | Step::Verify, Report::Hold(holds)) => self.hold(context, holds)?,
             (Step::Fill, Report::Stage(volumes)) => return self.stage(context, volumes),
@@ -254,9 +261,9 @@ impl Stored {
             }
 
             // The step has succeeded. `Stop` counts only if the job holds the runs, so that nothing
-            // starts them again. A move ends it with a last point.
-            (Step::Stop, Report::Done) if !is_move && job.holds_runs => self.advance(context),
-            (Step::Stop, Report::Captured(point)) if is_move && job.holds_runs => {
+            // starts their containers again. A move ends `Stop` with a last point.
+            (Step::Stop, Report::Done) if !is_move && data_job.holds_runs => self.advance(context),
+            (Step::Stop, Report::Captured(point)) if is_move && data_job.holds_runs => {
                 self.captured(context, *point)?
             }
             (Step::Validate | Step::Fill | Step::Fence | Step::CatchUp | Step::Verify, Report::Done) => {
@@ -264,9 +271,9 @@ impl Stored {
             }
             (Step::Capture | Step::Spread, Report::Captured(point)) => self.captured(context, *point)?,
             (Step::Switch, Report::Switch(runs)) => {
-                let replaced = self.session.volumes.clone();
+                let volumes_before = self.session.volumes.clone();
                 self.switch(context, runs)?;
-                self.session.detach_folders(context, &replaced);
+                self.session.detach_folders(context, &volumes_before);
                 self.advance(context);
             }
 
@@ -275,10 +282,11 @@ impl Stored {
             (_, Report::Failed { error, may_pass: false }) => return Ok(self.fail(context, error)),
             (Step::Capture, Report::GaveUp { error, draft }) => {
                 check_point(&draft)?;
+                // The next point shares the packs that this attempt has stored.
                 self.session.backup.draft = Some(*draft);
                 return Ok(self.fail(context, error));
             }
-            (Step::Verify, Report::SwitchBack { error }) if job.holds_runs => {
+            (Step::Verify, Report::SwitchBack { error }) if data_job.holds_runs => {
                 self.switch_back(context)?;
                 self.end(context.now, error);
             }
@@ -289,10 +297,10 @@ impl Stored {
 
     /// Fails unless the stateful runs are those that the job knows, and where it knows them.
     pub(super) fn check_runs(&self, context: &Context<'_>) -> Result<(), SessionError> {
-        let job = self.session.job.as_ref().ok_or(SessionError::Outdated)?;
+        let data_job = self.session.job.as_ref().ok_or(SessionError::Outdated)?;
         let runs = || context.operations.stateful(&self.session.name);
-        let are_same_runs = runs().map(|run| run.run).eq(job.runs.iter().copied());
-        if !are_same_runs || home_of(runs())? != job.home {
+        let are_same_runs = runs().map(|run| run.run).eq(data_job.runs.iter().copied());
+        if !are_same_runs || home_of(runs())? != data_job.home {
             return Err(SessionError::Changed);
         }
         Ok(())
@@ -309,88 +317,95 @@ impl Stored {
                 return Err(SessionError::Starting);
             }
         }
-        if let Some(job) = &mut self.session.job {
-            job.holds_runs = holds;
+        if let Some(data_job) = &mut self.session.job {
+            data_job.holds_runs = holds;
         }
         Ok(())
     }
 
-    /// Records a point that its holders have stored, and ends the step.
+    /// Records a recovery point that its holders (the nodes that keep it) have stored, and ends the
+    /// job's present step.
     fn captured(&mut self, context: &mut Context<'_>, mut point: Point) -> Result<(), SessionError> {
         check_point(&point)?;
+        // An import was not read from the present containers, so a change of those does not matter.
         if point.reason != PointReason::Import {
             self.check_runs(context)?;
         }
         let session = &mut self.session;
 
-        let job = session.job.as_mut().ok_or(SessionError::Outdated)?;
-        point.id = PointId(job.id);
+        let data_job = session.job.as_mut().ok_or(SessionError::Outdated)?;
+        point.id = PointId(data_job.id);
         // A move's first point only fills the target while the containers still run. It is never
         // listed.
-        if job.task == Task::Move && job.step == Step::Capture {
-            job.draft = Some(point);
+        if data_job.task == Task::Move && data_job.step == Step::Capture {
+            data_job.draft = Some(point);
             self.advance(context);
             return Ok(());
         }
 
-        let DataJob { home, began, .. } = *job;
-        let is_of_a_generation = job.task == Task::Save;
+        let DataJob { home, began, .. } = *data_job;
+        let saves_retained_generation = data_job.task == Task::Save;
         session.add_point(context, point.clone())?;
-        if is_of_a_generation {
+        if saves_retained_generation {
             session.note_saved(point.id);
         }
         if point.reason != PointReason::Import {
             session.home = home.or(session.home);
             session.backup.draft = None;
-            // The schedule counts from the last attempt. The point of a deploy is none, so that it
-            // does not delay the first point of the project's data.
+            // The schedule counts from the last attempt. The point of a deploy counts as no
+            // attempt, so that it does not delay the first point of the project's data.
             session.last_attempt = point.reason.is_own().then_some(PointAttempt { began, error: None });
         }
-        if let Some(job) = &mut session.job {
-            job.source = Some(point);
+        if let Some(data_job) = &mut session.job {
+            // The remaining steps of a move work with this point.
+            data_job.source = Some(point);
         }
         self.advance(context);
         Ok(())
     }
 
-    /// Goes on to the next step, or ends the job.
+    /// Goes on to the next step, or ends the job after its last one. Skips `Stop` and `CatchUp` if
+    /// no container must be stopped.
     fn advance(&mut self, context: &Context<'_>) {
-        let Some(job) = &mut self.session.job else { return };
-        let mut later_steps = job.task.steps().iter().copied().skip_while(|step| *step != job.step).skip(1);
-        let is_needed = |step: &Step| !matches!(step, Step::Stop | Step::CatchUp) || job.needs_stop();
+        let Some(data_job) = &mut self.session.job else { return };
+        let mut later_steps =
+            data_job.task.steps().iter().copied().skip_while(|step| *step != data_job.step).skip(1);
+        let is_needed = |step: &Step| !matches!(step, Step::Stop | Step::CatchUp) || data_job.needs_stop();
         let Some(next) = later_steps.find(is_needed) else { return self.end(context.now, None) };
 
-        job.step = next;
-        job.token += 1;
-        job.last_error = None;
-        job.progress = JobProgress::default();
+        data_job.step = next;
+        data_job.token += 1;
+        data_job.last_error = None;
+        data_job.progress = JobProgress::default();
     }
 
     /// Lets the step be tried again after a pause, or ends the job if it gets no further attempt.
     fn retry_or_fail(&mut self, context: &mut Context<'_>, error: String) -> SessionReply {
-        let Some(job) = &mut self.session.job else { return SessionReply::Done };
+        let Some(data_job) = &mut self.session.job else { return SessionReply::Done };
         // The application is down from the end of the step that stops it. So later steps get no
         // other attempt, which would prolong the outage.
-        if matches!(job.step, Step::CatchUp | Step::Switch | Step::Verify) {
+        if matches!(data_job.step, Step::CatchUp | Step::Switch | Step::Verify) {
             return self.fail(context, error);
         }
-        let Some(pause_ms) = RETRY_PAUSES_MS.get(job.failures as usize) else {
+        // There is one pause for each retry that the job may have.
+        let Some(pause_ms) = RETRY_PAUSES_MS.get(data_job.failures as usize) else {
             return self.fail(context, error);
         };
 
-        job.failures += 1;
-        job.token += 1;
-        job.holds_runs = job.task.holds_throughout();
-        job.not_before = LogTime(context.now.0 + pause_ms);
-        job.last_error = Some(clipped(error));
+        data_job.failures += 1;
+        data_job.token += 1;
+        // Containers that the failed attempt has stopped may run during the pause.
+        data_job.holds_runs = data_job.task.holds_throughout();
+        data_job.not_before = LogTime(context.now.0 + pause_ms);
+        data_job.last_error = Some(clipped(error));
         SessionReply::Done
     }
 
     /// Ends the job with an error. Containers that it has stopped may start again.
     fn fail(&mut self, context: &mut Context<'_>, error: String) -> SessionReply {
-        let Some(job) = &self.session.job else { return SessionReply::Done };
-        if job.task == Task::Test && job.step == Step::Verify {
-            // For a test, this only removes runs, which is never refused.
+        let Some(data_job) = &self.session.job else { return SessionReply::Done };
+        if data_job.task == Task::Test && data_job.step == Step::Verify {
+            // Removes the containers of the failed test. Removing runs is never refused.
             let _ = self.switch_back(context);
         }
         self.end(context.now, Some(error));

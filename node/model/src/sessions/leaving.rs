@@ -72,10 +72,12 @@ impl Session {
         self.policy.is_some() || (is_project && moves_projects)
     }
 
-    /// The node to which it moves while its home is drained, if it [moves](Self::moves_in_a_drain).
+    /// The node to which the session goes while its home is drained, if it
+    /// [moves](Self::moves_in_a_drain). `None`: no node fits, its runs have no common home, or a
+    /// move has just failed.
     pub fn drain_target(&self, fleet: &impl FailoverView, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
-        let has_failed = |job: &EndedJob| {
-            job.task == Task::Move && job.error.is_some() && now.0 < job.ended.0 + MOVE_RETRY_MS
+        let has_failed = |ended: &EndedJob| {
+            ended.task == Task::Move && ended.error.is_some() && now.0 < ended.ended.0 + MOVE_RETRY_MS
         };
         let home = common_home(runs)?;
         if self.ended.iter().any(has_failed) {
@@ -99,30 +101,33 @@ impl Session {
 
         // A failover that has not switched yet is called off if the home is back, or if newer data
         // is about to be saved.
-        if let Some(job @ DataJob { task: Task::AutoFailover { epoch }, .. }) = &self.job
-            && job.step != Step::Verify
+        if let Some(data_job @ DataJob { task: Task::AutoFailover { epoch }, .. }) = &self.job
+            && data_job.step != Step::Verify
         {
             let is_needed = lease.is_some_and(|lease| lease.epoch == *epoch);
-            let is_overtaken = awaits_newer_data && *job.is_bounded;
+            // Only a failover that no operator has asked for (`is_bounded`) yields to newer data.
+            let is_overtaken = awaits_newer_data && *data_job.is_bounded;
             if is_needed && !is_overtaken {
                 return None;
             }
             let why = if self.failover.is_some() { NOT_NEEDED } else { "automatic failover was turned off" };
-            return Some(SessionChange::Cancel { job: job.id, why: why.to_owned() });
+            return Some(SessionChange::Cancel { job: data_job.id, why: why.to_owned() });
         }
 
+        // A failover begins only if the home's lease is failing.
         let home = home?;
         let lease = lease?;
         let request = self.failover_request(fleet, runs, home, lease.epoch, now)?;
-        let Some(job) = &self.job else {
+        let Some(data_job) = &self.job else {
             return if awaits_newer_data { None } else { Some(SessionChange::Begin(Box::new(request))) };
         };
 
         // A session has one job at a time, so a job that waits for the failed home must go first.
+        // But a home that responds gets the time for its last point.
         let lease_has_ended = lease.state == LeaseState::Closed && !self.awaits_last_point();
-        let is_stuck = job.node() == home && (lease_has_ended || fleet.has_failed(home));
+        let is_stuck = data_job.node() == home && (lease_has_ended || fleet.has_failed(home));
         let why = format!("{} does not respond", fleet.name_of(home));
-        is_stuck.then_some(SessionChange::Cancel { job: job.id, why })
+        is_stuck.then_some(SessionChange::Cancel { job: data_job.id, why })
     }
 
     /// `None`: the session is not armed on `home`, or its lease is open.
@@ -154,16 +159,19 @@ impl Session {
         let task = Task::AutoFailover { epoch };
         let runs = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
 
+        // A failover that was called off as not needed does not count as a failure.
         let has_failed = |ended: &&EndedJob| ended.task == task && ended.error.as_deref() != Some(NOT_NEEDED);
         let failed: Vec<&EndedJob> = self.ended.iter().filter(has_failed).collect();
+        // A stopped session needs no failover. A shelved run is stopped only to make way for a
+        // hook.
         let are_stopped = runs.iter().all(|run| run.stopped && !run.is_shelved());
-        let must_pause = failed.iter().any(|job| now.0 < job.ended.0 + RETRY_MS);
+        let must_pause = failed.iter().any(|data_job| now.0 < data_job.ended.0 + RETRY_MS);
         if are_stopped || must_pause {
             return None;
         }
 
-        // Prefer a target on which this failover has not failed, or else has failed the longest
-        // ago.
+        // Prefer a target on which this failover has not failed (`None` sorts first), or else has
+        // failed the longest ago.
         let last_try = |node: &NodeId| failed.iter().rposition(|ended| ended.target == *node);
         let target = fleet.targets_from(self, &runs, Some(&point), home).into_iter().min_by_key(last_try)?;
         Some(JobRequest {

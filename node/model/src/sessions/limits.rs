@@ -70,12 +70,13 @@ const OLD_VOLUMES_MAX: usize = 32;
 const OLD_NAME_BYTES_MAX: usize = 200;
 const OLD_RETAINED_MAX: usize = 512;
 
-/// Checks the runs with which a job begins.
+/// Fails if the containers with which a job begins are too many or too large.
 pub(super) fn check_runs(containers: &[&ContainerSpec], level: FormatLevel) -> Result<(), SessionError> {
     if level >= FormatLevel::V0_26 {
         return Excess::of_runs(containers).map_or(Ok(()), |excess| Err(excess.into()));
     }
 
+    // Replicas of earlier releases apply the same log, so this must refuse what they refuse.
     let options_bytes: usize = containers.iter().map(|container| container.text_bytes()).sum();
     if options_bytes > OLD_RUNS_BYTES_MAX {
         return Err(invalid(OLD_RUNS_REFUSAL));
@@ -91,7 +92,7 @@ pub(super) fn check_run_count(count: usize, level: FormatLevel) -> Result<(), Se
     if count > RUNS_MAX { Err(Excess::Runs.into()) } else { Ok(()) }
 }
 
-/// Checks the volumes of a new generation.
+/// Fails if a new generation of these volumes would exceed a limit of the session.
 pub(super) fn check_volumes(
     session: &Session,
     names: &[String],
@@ -101,6 +102,7 @@ pub(super) fn check_volumes(
         return Excess::of_volumes(Some(session), names).map_or(Ok(()), |excess| Err(excess.into()));
     }
 
+    // Replicas of earlier releases apply the same log, so this must refuse what they refuse.
     if names.len() > OLD_VOLUMES_MAX || names.iter().any(|name| name.len() > OLD_NAME_BYTES_MAX) {
         return Err(invalid("a session can have 32 volumes, with names of 200 bytes"));
     }

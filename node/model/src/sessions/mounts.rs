@@ -21,6 +21,7 @@ fn values<'a>(spec: &'a mut ContainerSpec, option: &str) -> impl Iterator<Item =
 
 /// Lets the container use the volume `to` wherever it uses `from`.
 pub fn rename_volume(spec: &mut ContainerSpec, from: &str, to: &str) {
+    // First the fields that hold just a volume's name, then the texts of options.
     let mounted = spec.mounts.iter_mut().filter_map(|mount| match &mut mount.source {
         MountSource::Volume(name) => Some(name),
         MountSource::Host(_) | MountSource::Anonymous => None,
@@ -75,6 +76,7 @@ struct Mounted<'a> {
     subfolder: &'a Path,
 }
 
+/// The mounts in `spec.mounts`, without those that are written as the texts of options.
 fn parsed_mounts(spec: &ContainerSpec) -> Vec<Mounted<'_>> {
     let mut mounts = Vec::new();
     for mount in &spec.mounts {
@@ -93,6 +95,8 @@ fn mounts_of_options(spec: &ContainerSpec) -> Vec<Mounted<'_>> {
     for (option, texts) in &spec.more.options {
         for text in texts {
             let Some(target) = target_in(option, text) else { continue };
+            // `more.volumes` lists the named volumes that the options mount. A `--volume` text
+            // begins with the name, and a `--mount` text has it in a field.
             let volume = spec.more.volumes.iter().map(String::as_str).find(|volume| {
                 text.split(':').next() == Some(*volume)
                     || text.split(',').any(|field| is_source(field, volume))
@@ -105,7 +109,8 @@ fn mounts_of_options(spec: &ContainerSpec) -> Vec<Mounted<'_>> {
     mounts
 }
 
-/// The anonymous volumes and the folders of a service that hold data, and so have a volume's name.
+/// The mounts of a service's *stores*: the anonymous volumes and host folders that hold its data.
+/// The fleet gives each store a volume's name.
 fn mounts_of_stores(spec: &ContainerSpec) -> Vec<Mounted<'_>> {
     let mut mounts = Vec::new();
     let Some(setup) = &spec.service else { return mounts };
@@ -128,6 +133,7 @@ fn mounts_of_stores(spec: &ContainerSpec) -> Vec<Mounted<'_>> {
 /// Keeps the engine from filling an empty volume with the files of the image.
 pub fn without_copying(spec: &mut ContainerSpec, volume: &str) {
     for text in values(spec, "volume") {
+        // `SOURCE:TARGET:MODES`
         let modes = text.rsplit(':').next().unwrap_or_default();
         if text.split(':').next() == Some(volume) && !modes.split(',').any(|mode| mode == "nocopy") {
             text.push_str(",nocopy");

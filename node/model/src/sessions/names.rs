@@ -58,6 +58,8 @@ pub fn explicit_names<'a>(containers: impl IntoIterator<Item = &'a ContainerSpec
     let mut names = BTreeSet::new();
     for setup in containers.into_iter().filter_map(|container| container.service.as_deref()) {
         for (name, key) in &setup.compose.volume_keys {
+            // Without `name:`, Compose calls a volume `PROJECT_KEY`. Loose volumes, which do not
+            // tie a container to its host, are left out too.
             let is_derived = *name == format!("{}_{key}", setup.project);
             if !is_derived && !setup.loose_volumes.contains(name) {
                 names.insert(name.clone());
@@ -77,23 +79,25 @@ impl Task {
 }
 
 impl Session {
-    /// Lets these staged volumes have the names that users gave them.
+    /// Lets these new volumes of the job have the names that users gave them, without the suffix of
+    /// a generation. Replies with the names of all its new volumes.
     pub(super) fn keep_names(&mut self, names: Vec<String>) -> Replied {
-        let job = self.job.as_mut().ok_or(SessionError::Outdated)?;
+        let data_job = self.job.as_mut().ok_or(SessionError::Outdated)?;
         let is_free = |name: &String| {
-            let is_retained = self.retained.iter().any(|old| old.node == job.target && old.volume == *name);
-            job.staged.contains_key(name) && !is_retained
+            let is_retained =
+                self.retained.iter().any(|old| old.node == data_job.target && old.volume == *name);
+            data_job.staged.contains_key(name) && !is_retained
         };
-        if !job.task.may_keep_names(job.home, job.target) || !names.iter().all(is_free) {
+        if !data_job.task.may_keep_names(data_job.home, data_job.target) || !names.iter().all(is_free) {
             return Err(SessionError::Changed);
         }
 
-        // The generation's names that these replace stay among the retained volumes until the job
-        // ends: if they were taken from a warm standby, such volumes exist and must be removed.
+        // The suffixed names that these replace stay among the retained volumes until the job ends:
+        // if they were taken from a warm standby, such volumes exist and must be removed.
         for name in names {
-            job.staged.insert(name.clone(), name.clone());
-            self.retained.push(Retained { node: job.target, volume: name, until: None });
+            data_job.staged.insert(name.clone(), name.clone());
+            self.retained.push(Retained { node: data_job.target, volume: name, until: None });
         }
-        Ok(SessionReply::Staged(job.staged.clone()))
+        Ok(SessionReply::Staged(data_job.staged.clone()))
     }
 }

@@ -27,12 +27,14 @@ pub enum Parting {
 }
 
 impl Stored {
-    /// `id` is the command's place in the log.
+    /// Applies one step with which the fleet hands a removed project's data back to Compose, or
+    /// deletes it. `id` is the command's place in the log.
     pub(super) fn give_up_data(&mut self, parting: &Parting, id: JobId, now: LogTime, level: FormatLevel) {
         self.adopt_previous();
         let tomorrow = LogTime(now.0 + RETAINED_MS);
         match parting {
             Parting::Begin { node, destinations, temporary } => {
+                // The destinations must not expire, so they leave the list of retained volumes.
                 for volume in destinations {
                     self.forget(*node, volume);
                 }
@@ -42,6 +44,7 @@ impl Stored {
                 // These volumes have their given names again.
                 let session = &mut self.session;
                 session.volumes.retain(|given, _| {
+                    // Planted bug: a later deploy ignores the volumes that Compose has used.
                     longshore_core::mutant!("keep-the-generation-after-a-hand-back" => return true);
                     !volumes.contains(given)
                 });
@@ -103,8 +106,9 @@ impl Session {
         }
     }
 
-    /// The points of deleted data are no backups of a later project. Like imports they can be
-    /// restored, and the newest never expires. No failover takes one unless a user names it.
+    /// Marks the points with volumes as points of deleted data, which are no backups of a later
+    /// project. Like imports they can be restored, and the newest never expires. No failover takes
+    /// one unless a user names it.
     fn disown_points(&mut self, now: LogTime) {
         for point in self.points.iter_mut().filter(|point| point.reason.has_data()) {
             point.reason = PointReason::Deleted;

@@ -47,6 +47,7 @@ impl FromStr for PointId {
     }
 }
 
+/// Parses `pt-<partition>-<index>`, which `-<position>` may follow.
 fn parse_id(text: &str) -> Option<PointId> {
     let mut numbers = text.strip_prefix("pt-")?.split('-');
     let partition = PartitionId(numbers.next()?.parse().ok()?);
@@ -200,7 +201,8 @@ impl Point {
         self.holders.iter_mut().find(|holder| holder.node == node)
     }
 
-    /// Applies any change but the removal.
+    /// Applies a change to this point. A removal does nothing here: the caller takes the point off
+    /// its list.
     pub(super) fn change(&mut self, change: PointChange, now: LogTime) {
         match change {
             PointChange::Pin(is_pinned) => self.is_pinned = is_pinned,

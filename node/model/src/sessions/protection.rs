@@ -102,6 +102,7 @@ impl Session {
     /// Whether the default schedule may apply: the session has none, and no user has declined
     /// backups.
     pub fn is_open_to_default(&self) -> bool {
+        // Planted bug: the default replaces a user's schedule, or a user's refusal of backups.
         longshore_core::mutant!("default-overrides-the-user" => return !self.has_default_schedule());
         self.policy.is_none() && !self.has_declined_backups()
     }
@@ -114,14 +115,17 @@ impl Session {
     /// The longest pause of its scheduled points.
     pub fn scheduled_pause_ms(&self) -> u64 {
         let own_ms = self.backup.settings.pause_ms;
+        // The usual value counts as a choice only if the compose file sets it.
         let is_chosen =
             own_ms != PAUSE_USUAL_MS || self.origins().file_keys.iter().any(|key| key == PAUSE_KEY);
         if self.has_default_schedule() && !is_chosen { DEFAULT_PAUSE_MS } else { own_ms }
     }
 
-    /// Whether the data of `home` has a copy that would outlast that host.
+    /// Whether the data on the node `home` has a backup that would outlast that host: off-site, or
+    /// on another member.
     pub fn has_copy_beside(&self, home: NodeId, is_member: impl Fn(NodeId) -> bool) -> bool {
-        // Otherwise the session's points are imports, which may be of another fleet.
+        // The session has taken a point itself, or a switch has filled its volumes. Otherwise its
+        // points are only imports, which may be of another fleet.
         let points_have_its_data = self.own_points().next().is_some() || self.generations.start.is_some();
         if !points_have_its_data {
             return false;
@@ -130,8 +134,9 @@ impl Session {
         is_offsite || self.point_on(|node| node != home && is_member(node)).is_some()
     }
 
-    /// The oldest point of a default schedule, if the older points take more than their share of a
-    /// holder's disk. `free_bytes`: `None` if that is unknown.
+    /// The point to remove because the history of a default schedule takes more than its share of a
+    /// holder's disk: the oldest one that is neither pinned nor taken by hand. `free_bytes` returns
+    /// a node's free space, or `None` if that is unknown.
     pub fn point_over_budget(&self, free_bytes: impl Fn(NodeId) -> Option<u64>) -> Option<&Point> {
         if !self.has_default_schedule() {
             return None;
@@ -147,6 +152,7 @@ impl Session {
         // space that the history takes besides the newest point.
         let history_bytes: u64 = later.iter().map(|point| point.new_bytes).sum();
         let is_over_budget = history_bytes > least_free / HISTORY_PART;
+        // The newest intact point always stays.
         if is_over_budget && oldest.id < newest.id { Some(*oldest) } else { None }
     }
 
@@ -183,6 +189,7 @@ impl Stored {
             return Err(invalid("the file has too many settings"));
         }
 
+        // `Fleet` without a schedule means that the default may apply again.
         if ends_decline && self.session.policy.is_none() {
             self.session.backup.settings.origins.schedule = ScheduleOrigin::Fleet;
         }
@@ -195,6 +202,7 @@ impl Stored {
             self.session.last_attempt.take_if(|attempt| attempt.error.is_some());
         }
         self.update(update, others, context)?;
+        // Planted bug: the file's backup settings apply, but its failover settings do not.
         longshore_core::mutant!("drop-the-failover-of-a-file" => return self.session.configure(settings));
         if let Some(max_loss_ms) = failover {
             self.set_failover(context, max_loss_ms)?;

@@ -296,7 +296,8 @@ impl Session {
         self.own_points().chain(imports).filter(|point| !point.is_damaged)
     }
 
-    /// Records that a new point has exactly the volumes of the present runs.
+    /// Updates [`Self::covered`] for a new point, which has exactly the volumes of the present
+    /// runs. A volume that was covered before keeps its earlier time.
     pub(super) fn cover_with(&mut self, point: &Point, operations: &Operations) {
         let mut covered = BTreeMap::new();
         for on_engine in operations.stateful(&self.name).flat_map(Kept::volumes) {
@@ -310,6 +311,7 @@ impl Session {
     /// Lets the volumes expire that a job was filling and has not switched to.
     pub(super) fn expire_staged_volumes(&mut self, now: LogTime) {
         for volume in &mut self.retained {
+            // Only the volumes that a job is filling have no expiry.
             volume.until.get_or_insert(now);
         }
     }
@@ -322,6 +324,7 @@ impl Session {
 
     /// Whether a point of this time has the volume with this given name, as far as is known.
     pub fn covers(&self, taken: LogTime, name: &str) -> bool {
+        // An empty map means that nothing is on record, so the point may have any volume.
         self.covered.is_empty() || self.covered.get(name).is_some_and(|since| *since <= taken)
     }
 
@@ -349,6 +352,7 @@ impl Session {
     /// Whether the record may go, unless the session has runs.
     pub fn has_expired(&self, now: LogTime) -> bool {
         let is_empty = self.points.is_empty() && self.retained.is_empty() && self.job.is_none();
+        // Version 0: the session was removed, and only the names of its volumes are left.
         let ttl_ms = if self.version == 0 { Some(REMOVED_TTL_MS) } else { self.ttl_ms };
         is_empty && ttl_ms.is_some_and(|ttl| now.0 >= self.changed.0.saturating_add(ttl))
     }

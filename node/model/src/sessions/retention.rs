@@ -37,10 +37,11 @@ fn time_between(older: &Point, newer: &Point) -> u64 {
 }
 
 /// The points that are older than the schedule's `keep`, once the point `new` follows them.
+/// `points` are sorted oldest first.
 ///
-/// A point's age is the sum of the gaps up to `new`. An outage counts as nothing when `new` ends
-/// it, and later as one interval. If it never counted, points that always take longer than their
-/// interval would never expire.
+/// A point's age is the sum of the gaps up to `new`. A long gap is an outage, which must not expire
+/// the points before it. It counts as nothing if `new` ends it, and otherwise as one interval. If
+/// it never counted, points that always take longer than their interval would never expire.
 fn beyond_keep<'a>(points: &'a [Point], new: &Point, policy: PointPolicy) -> &'a [Point] {
     let mut age_ms: u64 = 0;
     let mut newer = new;
@@ -62,12 +63,14 @@ fn beyond_keep<'a>(points: &'a [Point], new: &Point, policy: PointPolicy) -> &'a
 
 /// Whether the fleet pins the last point with a volume's data, as it does since release 0.26.0.
 fn protects_last_points(context: &Context<'_>) -> bool {
+    // Planted bug: the last point with a volume's data expires like any other.
     longshore_core::mutant!("expire-the-last-point-of-a-volume" => return false);
     context.level >= FormatLevel::V0_26
 }
 
 impl Session {
-    /// Lists a complete point, and removes those that it expires.
+    /// Lists a complete point, and removes those that it expires. First it pins an earlier point if
+    /// that has data which the new one lacks.
     pub(super) fn add_point(&mut self, context: &Context<'_>, new: Point) -> Result<(), SessionError> {
         let tracks_volumes = new.reason.is_own() && context.level >= FormatLevel::V0_16;
         if tracks_volumes && let Some(previous) = self.points.iter_mut().rfind(|old| old.reason.is_own()) {
@@ -76,7 +79,8 @@ impl Session {
             previous.is_pinned |= new.is_far_smaller_than(previous);
         }
 
-        // After `down`, a point has the volumes of the project, although no run does.
+        // A point taken after `down` has the project's volumes, although no run uses them. So the
+        // runs do not tell which volumes it has, and none counts as departed.
         let is_down = context.level >= FormatLevel::V0_29
             && new.reason == PointReason::Manual
             && !context.places.is_empty()
@@ -100,6 +104,7 @@ impl Session {
     }
 
     /// The oldest points, if the schedule's `keep` spans more of them than fit beside a new one.
+    /// Otherwise none.
     fn beyond_limit(&self, policy: PointPolicy) -> impl Iterator<Item = &Point> {
         let room = SCHEDULED_MAX.saturating_sub(self.backup.settings.retention.total() + 1);
         let staying = if policy.overflows() { room as usize } else { POINTS_MAX };
@@ -158,11 +163,13 @@ impl Session {
         self.backup.last_points.retain(|_, last| last.noted > restored || only_left(last));
     }
 
-    /// Pins the previous point for the volumes that the present runs no longer have.
+    /// Pins the last point with each volume that the newest point has, but that the present runs no
+    /// longer use. Otherwise the schedule would expire all backups of that volume.
     fn pin_for_departed_volumes(&mut self, context: &Context<'_>) -> Result<(), SessionError> {
         let restored = self.restore_since_newest();
         self.settle_last_points();
 
+        // No volume can have departed unless the session's previous point had volumes.
         let previous = self.points.iter().rfind(|old| !old.reason.is_import());
         if !previous.is_some_and(|previous| previous.reason.has_data()) {
             return Ok(());
@@ -170,7 +177,8 @@ impl Session {
 
         let used = context.operations.stateful(&self.name).flat_map(Kept::volumes);
         let used: BTreeSet<&str> = used.map(|volume| self.given_name(volume)).collect();
-        // If another volume has come at the same time, the user may have renamed the old one.
+        // If another volume has come at the same time, the user may have renamed the old one. After
+        // a restore, the restore explains the change.
         let has_new_volume = used.iter().any(|volume| self.last_point_with(volume).is_none());
         let fate = if has_new_volume && restored.is_none() { VolumeFate::Replaced } else { VolumeFate::Left };
 
@@ -190,11 +198,14 @@ impl Session {
     fn restore_since_newest(&self) -> Option<LogTime> {
         let newest = self.own_points().next()?;
         // Only a job that has reached `Verify` has switched.
-        let mut switched = self.ended.iter().filter(|job| job.step == Step::Verify && job.id > newest.id.0);
-        switched.rfind(|job| matches!(job.task, Task::Restore | Task::Undo)).map(|job| job.ended)
+        let mut switched =
+            self.ended.iter().filter(|data_job| data_job.step == Step::Verify && data_job.id > newest.id.0);
+        let restore = switched.rfind(|data_job| matches!(data_job.task, Task::Restore | Task::Undo));
+        restore.map(|data_job| data_job.ended)
     }
 
-    /// Unpins the points whose volumes are back in the newest point with their data.
+    /// Ends the fleet's pin on each point whose departed volumes are all back in the newest point,
+    /// with their data. A pin that has another reason too, such as a user's wish, stays.
     fn release_returned_volumes(&mut self) {
         for point in &mut self.points {
             let Some(last) = self.backup.last_points.get_mut(&point.id) else { continue };
@@ -210,9 +221,11 @@ impl Session {
     pub fn last_point_with(&self, volume: &str) -> Option<&Point> {
         // After a rebuild no holder has the newest point, but a target may.
         let newest = self.newest().or(self.own_points().next());
+        // `covered` lists the volumes of the newest point.
         if self.covered.contains_key(volume) {
             return newest;
         }
+        // The fleet may have pinned the last point with this volume.
         match self.backup.last_points.iter().rfind(|(_, last)| last.volumes.contains_key(volume)) {
             Some((id, _)) => self.point(*id),
             // Nothing is on record about the volumes, so any point may have this one.
@@ -221,7 +234,8 @@ impl Session {
         }
     }
 
-    /// Pins a point as the last one with a volume's data.
+    /// Pins a point as the last one with a volume's data, and records the reason: the volume's
+    /// `fate`.
     pub(super) fn keep_last(
         &mut self,
         context: &Context<'_>,
@@ -231,6 +245,7 @@ impl Session {
     ) -> Result<(), SessionError> {
         let point = self.points.iter_mut().find(|point| point.id == id).ok_or(SessionError::NoPoint(id))?;
         let records = &mut *self.backup.last_points;
+        // An inbox or a cache shrinks again and again. Its pins must not use up the points.
         let repeats = records.values().filter(|last| last.volumes.get(&volume) == Some(&fate)).count();
         let shrinks_often = fate == VolumeFate::Shrunk && repeats >= SHRINKAGES_MAX;
         if shrinks_often || !protects_last_points(context) {
@@ -248,6 +263,7 @@ impl Session {
 
         let named_bytes: usize = last.volumes.keys().map(String::len).sum();
         if let Some(known) = last.volumes.get_mut(&volume) {
+            // A later variant of `VolumeFate` overrides an earlier one.
             *known = fate.max(*known);
         } else if named_bytes + volume.len() <= NAMED_BYTES_MAX {
             last.volumes.insert(volume, fate);
@@ -256,6 +272,7 @@ impl Session {
             last.stays_pinned = true;
         }
         if records.len() > LAST_POINTS_MAX {
+            // The oldest point loses its recorded reason, and stays pinned.
             records.pop_first();
         }
         Ok(())

@@ -33,17 +33,20 @@ pub struct SetAside {
 }
 
 impl Session {
-    /// Updates the list for a switch that is about to happen. `returns_to` is the retained
-    /// generation that comes back, if the switch is an undo or a switch back.
+    /// Updates the list of writes that failovers have left on old hosts, for a switch of volumes
+    /// that is about to happen. `returns_to` is the retained generation that comes back, if the
+    /// switch is an undo or a switch back.
     pub(super) fn note_set_aside(&mut self, context: &Context<'_>, returns_to: Option<u32>) {
+        // Planted bug: nothing reports the writes that a failover has lost.
         longshore_core::mutant!("set-writes-aside-in-silence" => return);
         if context.level < FormatLevel::V0_27 {
             return;
         }
-        let Some(job) = &self.job else { return };
-        let source = if returns_to.is_none() { job.source.as_ref() } else { None };
+        let Some(data_job) = &self.job else { return };
+        // A return to a retained generation restores no point.
+        let source = if returns_to.is_none() { data_job.source.as_ref() } else { None };
         let restored_point = source.map(|point| point.id);
-        let new_entry = source.and_then(|point| self.writes_left_by(job, point, context));
+        let new_entry = source.and_then(|point| self.writes_left_by(data_job, point, context));
 
         // Writes that this switch brings back are no longer set aside.
         self.set_aside.retain(|entry| {
@@ -58,15 +61,15 @@ impl Session {
 
     /// The writes that stay on the old home if `job` switches to `point`. `None`: the job is no
     /// failover, or the point has all writes.
-    fn writes_left_by(&self, job: &DataJob, point: &Point, context: &Context<'_>) -> Option<SetAside> {
+    fn writes_left_by(&self, data_job: &DataJob, point: &Point, context: &Context<'_>) -> Option<SetAside> {
         let is_newest = self.newest().is_some_and(|newest| point.id >= newest.id);
-        if !job.task.is_failover() || (is_newest && self.is_wholly_saved()) {
+        if !data_job.task.is_failover() || (is_newest && self.is_wholly_saved()) {
             return None;
         }
         let stopped_ms = context.unix_ms.saturating_sub(self.frozen_before_the_switch_ms());
         Some(SetAside {
             generation: self.generation(),
-            node: job.home?,
+            node: data_job.home?,
             from_ms: point.unix_ms,
             until_ms: stopped_ms.max(point.unix_ms),
             switched: context.now,
@@ -82,10 +85,11 @@ impl Session {
         }
     }
 
-    /// The entries whose writes can be saved as a point, if their hosts respond.
+    /// The set-aside writes that can be saved as a point, if their hosts respond: they have no
+    /// point yet, and their volumes have not expired. Returns none for a while after a failed save.
     pub fn unsaved(&self, now: LogTime) -> impl Iterator<Item = &SetAside> {
-        let has_just_failed = |job: &EndedJob| {
-            job.task == Task::Save && job.error.is_some() && now.0 < job.ended.0 + SAVE_RETRY_MS
+        let has_just_failed = |ended: &EndedJob| {
+            ended.task == Task::Save && ended.error.is_some() && now.0 < ended.ended.0 + SAVE_RETRY_MS
         };
         let must_pause = self.ended.iter().any(has_just_failed);
         self.set_aside.iter().filter(move |entry| {
@@ -94,7 +98,8 @@ impl Session {
         })
     }
 
-    /// Whether an entry's generation continues the newest point, and so has newer data.
+    /// Whether the entry's writes directly follow the newest point, so that its volumes have newer
+    /// data than that point. False if a later restore has discarded that data.
     pub(super) fn continues_newest(&self, entry: &SetAside) -> bool {
         let is_restored_since = self.failover.as_ref().is_some_and(|auto| auto.points_from > entry.switched);
         !is_restored_since && self.newest().is_some_and(|point| point.unix_ms == entry.from_ms)

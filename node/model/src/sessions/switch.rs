@@ -16,11 +16,12 @@ use super::table::{Archived, Context, Replied, Stored};
 use crate::operations::{Kept, RunPlan};
 
 impl Session {
-    /// Makes these volumes the job's new generation. Those of an earlier attempt expire.
+    /// Records the new volumes that the job fills and later switches to: their names on the engine,
+    /// by the names that users gave them. The volumes of an earlier attempt expire.
     pub(super) fn set_staged_volumes(&mut self, volumes: BTreeMap<String, String>, now: LogTime) -> Replied {
-        let job = self.job.as_mut().ok_or(SessionError::Outdated)?;
-        job.staged = volumes.clone();
-        let node = job.target;
+        let data_job = self.job.as_mut().ok_or(SessionError::Outdated)?;
+        data_job.staged = volumes.clone();
+        let node = data_job.target;
 
         self.expire_staged_volumes(now);
         // On record before they exist, so that they are removed if the job ends without a switch.
@@ -35,8 +36,8 @@ impl Session {
 fn keep_stopped(new_runs: &mut [RunPlan], old_runs: &[RunPlan]) {
     for new in new_runs {
         new.stopped = old_runs.iter().any(|old| {
-            // A shelved run was stopped only for a hook. The hook is lost with its host, so a run
-            // from before the hook starts.
+            // A *shelved* run is stopped only to make way for a hook. The hook is lost with its
+            // host, so a new run from before the hook must start.
             let was_stopped_for_hook = old.is_shelved() && !new.is_shelved();
             old.stopped && old.spec.name == new.spec.name && !was_stopped_for_hook
         });
@@ -51,8 +52,9 @@ impl Stored {
         self.session.set_staged_volumes(names, context.now)
     }
 
-    /// Replaces runs, volumes and state at once, unless the session has changed since the job
-    /// began.
+    /// Replaces the session's runs (its services with volumes), volumes and state at once, unless
+    /// the session has changed since the job began. An undo ignores `runs`, and brings back those
+    /// of the generation to which it returns.
     pub(super) fn switch(
         &mut self,
         context: &mut Context<'_>,
@@ -60,20 +62,21 @@ impl Stored {
     ) -> Result<(), SessionError> {
         self.check_runs(context)?;
         let session = &self.session;
-        let job = session.job.as_ref().ok_or(SessionError::Outdated)?;
+        let data_job = session.job.as_ref().ok_or(SessionError::Outdated)?;
         // A move keeps the state. Any other switch would overwrite a change of it.
-        if job.task != Task::Move && job.version != session.version {
+        if data_job.task != Task::Move && data_job.version != session.version {
             return Err(SessionError::Changed);
         }
-        session.check_epoch(&job.task, job.home)?;
+        // An automatic failover is void if the home has armed the session anew meanwhile.
+        session.check_epoch(&data_job.task, data_job.home)?;
 
-        let returns_to = if job.task == Task::Undo { Some(self.undo_target()) } else { None };
+        let returns_to = if data_job.task == Task::Undo { Some(self.undo_target()) } else { None };
         let mut new = match returns_to {
             Some(number) => self.earlier_generation(number, context)?,
-            None => self.staged_generation(job, runs, context)?,
+            None => self.staged_generation(data_job, runs, context)?,
         };
-        let is_failover = job.task.is_failover();
-        if is_failover || job.task == Task::Move {
+        let is_failover = data_job.task.is_failover();
+        if is_failover || data_job.task == Task::Move {
             let old_runs = Vec::from_iter(context.operations.stateful(&session.name).map(RunPlan::of));
             keep_stopped(&mut new.generation.runs, &old_runs);
         }
@@ -82,15 +85,16 @@ impl Stored {
         self.swap(context, new, returns_to, retained_ms)
     }
 
-    /// The volumes that the job has filled, with these runs.
+    /// The generation to which the job switches: the volumes that it has filled, these runs, and
+    /// the state that it has staged. Fails if the runs do not fit those volumes.
     fn staged_generation(
         &self,
-        job: &DataJob,
+        data_job: &DataJob,
         runs: Vec<RunPlan>,
         context: &Context<'_>,
     ) -> Result<Archived, SessionError> {
         let level = context.level;
-        let staged: BTreeSet<&str> = job.staged.values().map(String::as_str).collect();
+        let staged: BTreeSet<&str> = data_job.staged.values().map(String::as_str).collect();
         let used = volumes_of(&runs);
         // The point of a generation can have volumes that none of its runs use.
         let fits = if level >= FormatLevel::V0_26 { used.is_subset(&staged) } else { used == staged };
@@ -101,7 +105,7 @@ impl Stored {
         // If the session changes its node, it forgets its old volumes. But a project's volume that
         // no run uses at present stays on its node, and keeps its name there.
         let mut volumes = self.session.volumes.clone();
-        if self.session.home != Some(job.target) {
+        if self.session.home != Some(data_job.target) {
             let in_use =
                 BTreeSet::from_iter(context.operations.stateful(&self.session.name).flat_map(Kept::volumes));
             volumes.retain(|given, on_engine| {
@@ -110,15 +114,17 @@ impl Stored {
                 is_left_behind && level >= FormatLevel::V0_26
             });
         }
-        volumes.extend(job.staged.clone());
+        volumes.extend(data_job.staged.clone());
 
         // A move keeps the present state.
-        let values = if job.task == Task::Move { None } else { Some(self.staged.clone()) };
-        Ok(Archived { generation: Generation { home: Some(job.target), runs, volumes }, values })
+        let values = if data_job.task == Task::Move { None } else { Some(self.staged.clone()) };
+        Ok(Archived { generation: Generation { home: Some(data_job.target), runs, volumes }, values })
     }
 
     /// The number of the generation to which the present undo returns.
     fn undo_target(&self) -> u32 {
+        // An undo from before release 0.26.0 has chosen none, and returns to the generation that
+        // was replaced last. Its number is the count of switches.
         self.session.generations.chosen.map_or(self.session.switches, |chosen| chosen.number)
     }
 
@@ -133,9 +139,12 @@ impl Stored {
     /// Undoes the job's own switch. The new containers may have accepted writes, so their volumes
     /// are retained too.
     pub(super) fn switch_back(&mut self, context: &mut Context<'_>) -> Result<(), SessionError> {
-        let is_test = self.session.job.as_ref().is_some_and(|job| job.task == Task::Test);
+        let is_test = self.session.job.as_ref().is_some_and(|data_job| data_job.task == Task::Test);
+        // The generation that the job's switch has replaced. Before release 0.26.0, `undo` is not
+        // set, and that generation's number is the count of switches.
         let number = self.session.generations.undo.unwrap_or(self.session.switches);
         let previous = self.earlier_generation(number, context)?;
+        // Nobody needs what a test has written.
         let retained_ms = if is_test { 0 } else { RETAINED_MS };
         self.swap(context, previous, Some(number), retained_ms)?;
 
@@ -146,8 +155,9 @@ impl Stored {
         Ok(())
     }
 
-    /// Puts a generation into use, and retains the present one for `retained_ms`. `returns_to` is
-    /// the number of the new generation if it has been in use before.
+    /// Puts a generation (runs, volumes and state) into use, and retains the present one for
+    /// `retained_ms`. `returns_to` is the number of the new generation if it has been in use
+    /// before.
     fn swap(
         &mut self,
         context: &mut Context<'_>,
@@ -209,10 +219,10 @@ impl Stored {
         session.switches += 1;
 
         // From here on the job is about the new runs, which may start.
-        if let Some(job) = &mut session.job {
-            job.runs = context.operations.stateful(&session.name).map(|run| run.run).collect();
-            job.home = new.home;
-            job.holds_runs = false;
+        if let Some(data_job) = &mut session.job {
+            data_job.runs = context.operations.stateful(&session.name).map(|run| run.run).collect();
+            data_job.home = new.home;
+            data_job.holds_runs = false;
         }
     }
 

@@ -152,7 +152,8 @@ impl Sessions {
             }
             None => Stored::new(name.clone()),
         };
-        // Not during a job: an undo that has begun before the upgrade has chosen no generation.
+        // Converts what a release before 0.26.0 has kept for an undo. Not during a job: an undo
+        // that has begun before the upgrade has chosen no generation, and needs the old form.
         if level >= FormatLevel::V0_26 && stored.session.job.is_none() {
             stored.adopt_previous();
         }
@@ -171,6 +172,7 @@ impl Sessions {
             }
             Err(refusal) => Err(refusal),
         };
+        // A session that was created only for a refused command is dropped here.
         if stored.session.is_stored() {
             self.by_name.insert(name, stored);
         }
@@ -184,8 +186,8 @@ impl Sessions {
 
     /// Whether a job keeps the container of a run stopped.
     pub fn holds(&self, run: &Kept) -> bool {
-        let job = self.by_name.get(&run.session).and_then(|stored| stored.session.job.as_ref());
-        job.is_some_and(|job| job.holds_runs && job.runs.contains(&run.run))
+        let data_job = self.by_name.get(&run.session).and_then(|stored| stored.session.job.as_ref());
+        data_job.is_some_and(|data_job| data_job.holds_runs && data_job.runs.contains(&run.run))
     }
 
     /// The sessions with a record, by name.
@@ -212,6 +214,7 @@ impl Sessions {
         };
 
         stored.give_up_data(parting, id, at.time, at.level);
+        // Retained volumes need a record, and version 0 would mean that there is none.
         if !stored.session.retained.is_empty() {
             stored.session.version = stored.session.version.max(1);
         }
@@ -228,8 +231,9 @@ impl Sessions {
         }
     }
 
-    /// Gives a session the settings and the volume names that a point has `saved`. Of its points,
-    /// only those stay that are intact and do not show its own volumes, such as imports.
+    /// Resets a session to the settings and the volume names that a recovery point has `saved`. The
+    /// session forgets its earlier generations, its damaged points, and the points that were taken
+    /// of its own volumes. Other points, such as imports, stay.
     pub(crate) fn rebuild(&mut self, saved: Session, now: LogTime) {
         let name = saved.name;
         let stored = self.by_name.entry(name.clone()).or_insert_with(|| Stored::new(name.clone()));
@@ -303,7 +307,8 @@ impl Sessions {
         Some(SessionInfo { session, runs, values: Values::new(), now })
     }
 
-    /// Answers [`SessionRead::Page`].
+    /// Returns the sessions whose names follow `after`, until the page is full. With `concerning`,
+    /// it returns only those for which that node has something to keep or to do.
     fn page(
         &self,
         after: Option<SessionId>,
@@ -313,6 +318,7 @@ impl Sessions {
     ) -> SessionAnswer {
         let recorded = self.all().filter(|session| concerning.is_none_or(|node| session.concerns(node)));
         let mut names: BTreeSet<&SessionId> = recorded.map(|session| &session.name).collect();
+        // A full list also has the sessions that have containers with volumes, but no record.
         if concerning.is_none() {
             let stateful_runs = operations.kept().filter(|run| !run.volumes().is_empty());
             names.extend(stateful_runs.map(|run| &run.session));
@@ -348,6 +354,7 @@ impl Sessions {
             out.record(values);
             out.record(staged);
             out.record(previous);
+            // Two records for each retained generation. Both are `None` if the archive lacks it.
             for listed in &session.generations.retained {
                 let archived = archive.get(&listed.number);
                 out.record(&archived.map(|archived| &archived.generation));
@@ -374,6 +381,7 @@ impl Sessions {
             for listed in &stored.session.generations.retained {
                 let generation: Option<Generation> = next(from)?;
                 let values = next(from)?;
+                // `None`: the generation is listed, but the archive lacks its runs and state.
                 if let Some(generation) = generation {
                     stored.archive.insert(listed.number, Archived { generation, values });
                 }
@@ -506,6 +514,7 @@ impl Stored {
         }
         let labels = edited(&session.labels, update.labels);
         check_labels(&labels)?;
+        // For each setting, `None` leaves it as it is, and `Some(None)` removes it.
         if let Some(policy) = update.policy.flatten() {
             check_policy(policy, session.policy, context.level)?;
         }
@@ -535,11 +544,12 @@ impl Stored {
         Ok(SessionReply::Done)
     }
 
-    /// Changes all of these points, or none. A user's change fails if a point is missing, and a
-    /// node's change skips that point.
+    /// Changes all of these points, or none. If a point is missing, a user's change (pin, remove,
+    /// check) fails, and a node's change skips that point.
     fn change_points(&mut self, now: LogTime, ids: &[PointId], change: PointChange) -> Replied {
         let session = &mut self.session;
-        let used_by_job = session.job.as_ref().and_then(|job| job.source.as_ref()).map(|point| point.id);
+        let used_by_job =
+            session.job.as_ref().and_then(|data_job| data_job.source.as_ref()).map(|point| point.id);
         for id in ids {
             match (session.point(*id), change) {
                 (None, PointChange::Pin(_) | PointChange::Remove | PointChange::Check) => {

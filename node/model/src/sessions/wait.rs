@@ -81,13 +81,16 @@ impl Term {
 }
 
 impl Session {
-    /// The times with which a host with these settings arms the session.
+    /// The lease and the wait that a host with these settings would give the session when it arms
+    /// the session for automatic failover.
     pub fn wanted_term(&self, host: HostTiming) -> Term {
         let (Some(auto), Some(policy)) = (&self.failover, self.policy) else {
             return Self::fresh_term(host);
         };
+        // Planted bug: the session fails over as soon as its node's lease has ended.
         longshore_core::mutant!("fail-over-without-a-wait" => return Term::of_lease(host.node_lease_ms));
-        // When the home falls silent, its newest point can be a whole interval old already.
+        // How long `--max-loss` lets the containers write after the home has fallen silent. The
+        // newest point can be a whole interval old by then.
         let room_ms = auto.max_loss_ms.saturating_sub(policy.every_ms + POINT_MS);
         match *auto.wait {
             Wait::Chosen(wait_ms) => Term::of_wait(wait_ms, room_ms),
@@ -96,10 +99,12 @@ impl Session {
         }
     }
 
-    /// For how long the containers have certainly stood still when the session's job switches.
+    /// For how long the old containers have certainly been frozen when the session's job switches
+    /// to the new ones: the part of the wait that follows the lease. 0 if that is unknown.
     pub(super) fn frozen_before_the_switch_ms(&self) -> u64 {
-        let (Some(auto), Some(job)) = (&self.failover, &self.job) else { return 0 };
-        let has_waited = matches!(job.task, Task::AutoFailover { .. }) && *job.is_bounded;
+        let (Some(auto), Some(data_job)) = (&self.failover, &self.job) else { return 0 };
+        // `is_bounded`: no operator has asked for the failover, so nobody has cut its wait short.
+        let has_waited = matches!(data_job.task, Task::AutoFailover { .. }) && *data_job.is_bounded;
         if !has_waited {
             return 0;
         }
@@ -123,16 +128,19 @@ impl Session {
         }
     }
 
-    /// The times that count if the home falls silent now. A new wait counts at once, and a new
-    /// lease only after the guard has it.
+    /// The lease and the wait that count if the home falls silent now. A new wait counts at once,
+    /// and a new lease only after the home's guard, which enforces it, has got it.
     pub fn term(&self, host: HostTiming) -> Term {
+        // An idle epoch stands for a time without containers, and has no lease.
         let is_armed = |auto: &&AutoFailover| auto.lease.is_some_and(|(_, epoch)| !is_idle_epoch(epoch));
         let Some(auto) = self.failover.as_ref().filter(is_armed) else {
             return self.wanted_term(host);
         };
 
+        // Without times of its own, the session has those of its node's lease.
         let armed = auto.term.unwrap_or(Term::of_lease(host.node_lease_ms));
         match *auto.wait {
+            // `OVER`: an operator has said that the home is off, so no wait applies.
             Wait::Chosen(wait_ms) if armed != Term::OVER => {
                 Term { wait_ms: wait_ms.max(armed.stop_ms()), ..armed }
             }

@@ -64,11 +64,12 @@ impl Data {
         std::iter::successors(from, |entry| self.entries[entry].parent)
     }
 
-    /// Finds a consent to the loss of all writes from the time `first_at` on, and uses it up for
-    /// this service.
+    /// Finds a command that has allowed the loss of all writes from the time `first_at` on, and
+    /// uses that consent up for this service. Returns whether there was one.
     fn take_consent(&mut self, service: &ServiceId, first_at: u64) -> bool {
         let (project, name) = service;
         for consent in &mut self.consents {
+            // `back_to: None` allows any loss.
             let reaches_back = consent.back_to.is_none_or(|back_to| first_at + POINT_SLACK_MS >= back_to);
             if consent.project == *project && reaches_back && !consent.used.contains(name) {
                 consent.used.insert(name.clone());
@@ -78,7 +79,8 @@ impl Data {
         false
     }
 
-    /// What is lost if a ledger that ended with `head` goes on from the entry `found`.
+    /// The writes that are lost if a database whose last write was `head` goes on from the write
+    /// `found`, or from an empty volume (`None`). Returns `None` if nothing is lost.
     fn loss(&self, head: u64, found: Option<u64>) -> Option<Loss> {
         let kept: BTreeSet<u64> = self.line(found).collect();
         let lost = self.line(Some(head)).take_while(|entry| !kept.contains(entry));
@@ -92,8 +94,9 @@ impl Data {
         })
     }
 
-    /// Judges a start of a database. `head` is the last acknowledged entry, and `found` is the last
-    /// entry in the volume on which it has started.
+    /// Fails if a database has started without acknowledged writes, and nothing allows that loss.
+    /// `head` is the last acknowledged entry. `found` is the last entry in the volume on which it
+    /// has started, or `None` if that volume was empty.
     fn judge(
         &mut self,
         picture: &Picture,
@@ -114,6 +117,8 @@ impl Data {
             && let Some(max_loss_ms) = max_loss
             && running_ms <= max_loss_ms
         {
+            // The loss fits the limit only without the container's downtime. The report counts
+            // that.
             if last.at - first_at > max_loss_ms {
                 picture.exemptions.excuse_once(Reason::Downtime, last.host, project, first_at..=last.at);
             }
@@ -147,6 +152,8 @@ impl Promise for Data {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "starts have found all writes, or lost only what was allowed";
 
+    /// Records each write and each consent to a loss, and judges a database at the first write
+    /// after its start.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Wrote { host, service, entry, parent, is_first } => {
@@ -157,8 +164,9 @@ impl Promise for Data {
                 self.entries
                     .insert(*entry, Entry { parent: *parent, host: *host, at: picture.now, after_ms });
 
-                // A new start takes the ledger over. But the old copy on a host that was declared
-                // off writes to a branch of its own.
+                // The head is the last write that counts. A write becomes the head if it follows
+                // the head, or if it is the first of a new start. But the old container on a host
+                // that was declared off writes to a branch of its own.
                 let (project, _) = service;
                 let head = self.heads.get(service).copied();
                 let is_old_copy =
@@ -178,6 +186,7 @@ impl Promise for Data {
                     used: BTreeSet::new(),
                 });
             }
+            // The command was refused, so its consent ends.
             AppEvent::Withdrawn { project, back_to_ms } => {
                 let is_withdrawn = |consent: &Consent| {
                     consent.project == *project && consent.back_to == *back_to_ms && consent.used.is_empty()

@@ -49,6 +49,8 @@ impl Grants {
         }
     }
 
+    /// Opens and closes the exemptions that this event affects. An exemption lets a checker accept
+    /// a broken promise, for one reason, host and project.
     fn event(&mut self, picture: &Picture, event: &AppEvent) {
         let exemptions = &picture.exemptions;
         let now = picture.now;
@@ -71,6 +73,7 @@ impl Grants {
                 exemptions.close(Reason::DeclaredOff, now, |exemption| has_caught_up(picture, exemption))
             }
 
+            // The project's last command has ended, so a removal is over too.
             AppEvent::Settled { project, .. } if !picture.is_busy(project) => {
                 exemptions.close(Reason::Removal, now, |exemption| exemption.project == *project);
             }

@@ -17,7 +17,10 @@ impl Promise for Hints {
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
+            // The simulated operator has judged the hint: an error says what was wrong with it.
             AppEvent::Followed(step) => step.clone().map(|_| true),
+            // A failover has left out a project without a point. That is allowed, and only counted
+            // for the report.
             AppEvent::LeftBehind { host, project } => {
                 picture.exemptions.excuse_once(Reason::NoPoint, *host, project, picture.now..=picture.now);
                 Ok(false)

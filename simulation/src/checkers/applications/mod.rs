@@ -106,6 +106,8 @@ impl<P: Promise> Checker for PromiseChecker<P> {
         P::NAME
     }
 
+    /// Lets the promise judge one observation. Then updates the picture (what has really happened
+    /// so far) and the exemptions from the promise.
     fn see(&mut self, Observation { at_ns, seen }: &Observation) -> Result<(), Violation> {
         let Self { picture, grants, promise, .. } = self;
         picture.now = at_ns / 1_000_000;
@@ -130,6 +132,7 @@ impl<P: Promise> Checker for PromiseChecker<P> {
                 picture.running.insert(*start, old);
                 outcome
             }
+            // A frozen container was added to `picture.ended` when it froze.
             Seen::ContainerEnded { start, code, .. } if let Some(old) = picture.frozen.remove(start) => {
                 promise.killed(picture, &old, *code)
             }

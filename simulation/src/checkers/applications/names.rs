@@ -64,8 +64,8 @@ impl Promise for Orders {
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Ingress(IngressEvent::NewAccount) => {
-                let first = self.account.replace(picture.now);
-                if first.is_some_and(|at| !picture.excuses_project(Reason::Recovery, FLEET, at)) {
+                let earlier_account = self.account.replace(picture.now);
+                if earlier_account.is_some_and(|at| !picture.excuses_project(Reason::Recovery, FLEET, at)) {
                     return Err("the fleet has a second account".to_owned());
                 }
                 Ok(false)
@@ -86,6 +86,8 @@ impl Promise for Orders {
             }
             AppEvent::Ingress(IngressEvent::Moved { name }) => {
                 let at = picture.now;
+                // The name's DNS record leads to the fleet, but the authority may remember the old
+                // one.
                 self.challenges.insert(name.clone(), Challenge { at, next_allowed: at + DNS_CACHE_MS });
                 Ok(false)
             }
@@ -125,9 +127,12 @@ impl Certificates {
         !must_have_noticed
     }
 
-    /// Judges the names that a host's proxy serves without a valid certificate now.
+    /// Fails if a proxy in a calm fleet has lacked a valid certificate for too long. `uncertified`
+    /// has each name with each host that serves it without one now. Returns whether the fleet is
+    /// calm, so that this look counts as a check.
     fn look(&mut self, picture: &Picture, uncertified: &[(String, HostId)]) -> Result<bool, String> {
         let is_calm = picture.is_calm_for(0);
+        // A trouble or an allowed pause drops the entry, so its time begins anew afterwards.
         let owed = uncertified.iter().filter(|(name, _)| is_calm && !self.may_pause(picture, name));
         let lacking_since = |site: &(String, HostId)| self.lacking.get(site).copied().unwrap_or(picture.now);
         self.lacking = owed.map(|site| (site.clone(), lacking_since(site))).collect();
@@ -186,6 +191,8 @@ impl Promise for FloatingAddress {
     const PROPERTY: Property = Property::Liveness;
     const CHECKED: &'static str = "looks have found the floating address in time";
 
+    /// Fails if two hosts hold the floating address in the same term, or if the sound hosts reach
+    /// no holder for too long. `adrift` are the hosts that reach none.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let AppEvent::Ingress(IngressEvent::Seen { holders, adrift, .. }) = event else { return Ok(false) };
         for (host, term) in holders {
@@ -193,6 +200,7 @@ impl Promise for FloatingAddress {
             if known.contains_key(host) {
                 continue;
             }
+            // After a recovery the fleet may have forgotten a term, and so use it again.
             let rival =
                 known.iter().find(|(_, since)| !picture.excuses_project(Reason::Recovery, FLEET, **since));
             if let Some((other, _)) = rival {
@@ -235,7 +243,8 @@ struct Replicas {
 }
 
 impl Rollouts {
-    /// `erring` are the projects in which a bad version gets its full share of requests.
+    /// Fails if a bad version has got past its canary in a calm fleet. `erring` are the projects in
+    /// which such a version gets its full share of requests. Each project is judged only once.
     fn check_canaries(&mut self, picture: &Picture, erring: &[String]) -> Result<(), String> {
         // Without an old container that serves, any version is better than none.
         let can_serve = |host: &HostCondition| host.has_engine && host.is_reachable && !host.is_lost;
@@ -255,6 +264,7 @@ impl Rollouts {
         Ok(())
     }
 
+    /// Fails if a new revision of the project wants fewer replicas than the one seen before.
     fn check_replicas(&mut self, project: &str, new: Replicas) -> Result<(), String> {
         let Some(old) = self.last.insert(project.to_owned(), new) else { return Ok(()) };
         if new.revision > old.revision && new.wanted < old.wanted {
@@ -275,6 +285,7 @@ impl Promise for Rollouts {
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
+            // A removal, or a command that may discard data, ends the checks of the project.
             AppEvent::Removed { project } | AppEvent::Allowed { project, .. } => {
                 self.excused.insert(project.clone());
             }

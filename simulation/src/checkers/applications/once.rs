@@ -34,6 +34,8 @@ impl Promise for Once {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "jobs and hooks have started once for each version";
 
+    /// Fails if a Compose job or a hook starts again for a deploy, although the fleet must know of
+    /// its earlier start.
     fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
         if ![JOB, HOOK].contains(&new.service_name()) {
             return Ok(false);
@@ -49,6 +51,7 @@ impl Promise for Once {
         Ok(true)
     }
 
+    /// Notes when a project returns to older data, after which its jobs and hooks may run again.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Wrote { service, entry, parent, .. } => {
@@ -59,6 +62,7 @@ impl Promise for Once {
                     self.set_back.insert(project.clone(), picture.now);
                 }
             }
+            // A command may discard data, so it counts as such a return.
             AppEvent::Allowed { project, .. } => {
                 self.set_back.insert(project.clone(), picture.now);
             }

@@ -160,7 +160,7 @@ impl Picture {
         Some(Start { host, name: name.to_owned(), service, version, is_foreign, at: self.now })
     }
 
-    /// Records an event.
+    /// Records what an event says about commands, leases, clocks, hosts and mishaps.
     pub(super) fn note(&mut self, event: &AppEvent) {
         let now = self.now;
         match event {

@@ -86,8 +86,9 @@ impl Plain {
         self.trouble.get_or_insert(Trouble { began: now, ended: now, ..Trouble::default() })
     }
 
-    /// Adds the time since the last look to the costs, and judges a trouble that is over. `sites`
-    /// are the projects whose port a client could reach through some host.
+    /// Adds the time since the last look to the costs of the present trouble (a time in which a
+    /// host or the network fails), and judges a trouble that is over. Returns whether it has judged
+    /// one. `sites` are the projects whose port a client could reach through some host.
     fn look(&mut self, picture: &Picture, sites: &[String]) -> Result<bool, String> {
         let now = picture.now;
         let step_ms = now - self.looked;
@@ -110,13 +111,15 @@ impl Plain {
         Ok(true)
     }
 
-    /// Begins or prolongs a trouble if any host is not well.
+    /// Begins or prolongs a trouble if any host is not well. The trouble is *sudden* if a host is
+    /// cut off, or if a node has failed without announcing its stop.
     fn notice_trouble(&mut self, picture: &Picture) {
         for host in picture.hosts() {
             let condition = picture.condition(host);
             if is_sound(&condition) && condition.is_reachable {
                 continue;
             }
+            // A host whose plain containers are down counts as off, not as cut off.
             let has_power = self.plain.get(&host) != Some(&PlainContainers::Down);
             let is_cut_off = has_power && !condition.is_reachable;
 
@@ -127,9 +130,11 @@ impl Plain {
         }
     }
 
-    /// During a trouble, adds `step_ms` to the downtime of a project that does not serve, and to
-    /// that of a plain container that would not. Between troubles, notes the project's host.
+    /// During a trouble, adds `step_ms` to the downtime of a project that does not serve. It does
+    /// the same for a plain container (`--restart always`) on the project's host, with which the
+    /// project is compared. Between troubles, notes the project's host.
     fn add_downtime(&mut self, picture: &Picture, shape: &ProjectShape, sites: &[String], step_ms: u64) {
+        // Only a project with a start time has a plain container beside it.
         let Some(start_ms) = shape.start_ms else { return };
         let mut containers = picture.running.values().filter(|start| start.project() == shape.name);
         let Some(trouble) = &mut self.trouble else {
@@ -145,6 +150,7 @@ impl Plain {
             None => sites.contains(&shape.name),
         };
         let plain_serves = match self.hosts.get(&shape.name).and_then(|host| self.plain.get(host)) {
+            // A host without an entry has had no trouble.
             None => true,
             Some(PlainContainers::Down) => false,
             Some(PlainContainers::StartedAt(at)) => is_ready(*at),
@@ -164,8 +170,9 @@ impl Trouble {
     /// Fails if the trouble has cost a project writes, or more uptime than the promise allows.
     fn judge(&self, shape: &ProjectShape, cost: &Cost) -> Result<(), String> {
         let length_ms = self.ended - self.began;
+        // The longest sudden trouble that the promise covers. After a longer one, the project may
+        // fail over.
         let covered_ms = shape.wait_ms.map_or(TROUBLE_MAX_MS, |wait_ms| wait_ms - WAIT_MARGIN_MS);
-        // After a longer trouble, the project may fail over.
         if self.is_sudden && length_ms > covered_ms {
             return Ok(());
         }
@@ -189,7 +196,8 @@ impl Trouble {
     }
 }
 
-/// How long a project may write without a point, after the oldest one that its schedule allows.
+/// How long a project on a host that is cut off may go on writing: its `--max-loss`, less the age
+/// that its newest point may have. Without automatic failover there is no limit.
 fn writing_max_ms(shape: &ProjectShape) -> u64 {
     match shape.protection {
         Protection::Failover { max_loss_ms } => {
@@ -206,6 +214,7 @@ impl Promise for Plain {
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let now = picture.now;
+        // Only a project with a start time has a plain container to be compared with.
         if picture.shapes().iter().all(|shape| shape.start_ms.is_none()) {
             return Ok(false);
         }

@@ -52,7 +52,9 @@ impl Promise for DueTimes {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "runs of jobs and hooks have started once, and no due time is lost";
 
+    /// Fails if the same run of a scheduled job or a hook starts twice, or if two runs overlap.
     fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
+        // `REPORT` is the workload's scheduled job.
         if ![REPORT, HOOK].contains(&new.service_name()) {
             return Ok(false);
         }
@@ -70,6 +72,7 @@ impl Promise for DueTimes {
         Ok(true)
     }
 
+    /// Fails if a node's list of a scheduled job's runs skips or repeats a due time.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let AppEvent::Listed { project, runs } = event else { return Ok(false) };
         let (_, period_ms) = picture.shape(project).routine.schedule();
@@ -77,9 +80,10 @@ impl Promise for DueTimes {
             runs.iter().filter_map(|run| Some(DueRun { run, number: run.due_at_ms? / period_ms })),
         );
 
-        // An entry stands for `times` due times in a row, and the next entry must begin after them.
+        // A full list has dropped entries, so there may be gaps between its first few.
         let skipped = if due.len() >= RESULTS_MAX { OLD_RESULTS_MAX } else { 0 };
         for (earlier, later) in due.iter().zip(due.iter().skip(1)).skip(skipped) {
+            // An entry stands for `times` due times in a row. The next one must follow directly.
             let times = earlier.run.times;
             let is_seamless = earlier.number + u64::from(times) == later.number;
             if !is_seamless && !may_have_forgotten_after(picture, project, earlier.run) {
@@ -101,6 +105,8 @@ pub(super) struct Results {
 }
 
 impl Results {
+    /// Whether the listed state of a scheduled job's or hook's run matches what its container has
+    /// done. States other than these four are not judged.
     fn is_true(&self, picture: &Picture, run: &OneOffView) -> bool {
         let code = self.exit_codes.get(&run.container).copied();
         match run.state.as_str() {
@@ -123,8 +129,11 @@ impl Promise for Results {
         Ok(false)
     }
 
+    /// Fails if a node lists a wrong result for a run of a scheduled job or a hook.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let AppEvent::Listed { runs, .. } = event else { return Ok(false) };
+        // A project that has lost its record can use a container's name again. The exit code on
+        // record may then belong to the earlier container.
         let is_name_reused = |run: &OneOffView| {
             picture.ran_since(0).any(|old| old.name == run.container && may_have_forgotten(picture, old))
         };
@@ -165,6 +174,7 @@ impl Commits {
         let Some(last) = self.last.insert(project.to_owned(), new) else { return Ok(()) };
 
         let is_allowed = match commit.cmp(last.commit.as_str()) {
+            // The workload's commits sort in the order in which they were made.
             Ordering::Greater => true,
             Ordering::Equal => {
                 self.resumed.contains(project) || picture.excuses_project(Reason::Recovery, project, last.at)
@@ -185,9 +195,11 @@ impl Promise for Commits {
 
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
+            // Automatic deploys are held up. The operator resumes them, which may repeat a commit.
             AppEvent::Pushed { project, is_awaited: false } => {
                 self.resumed.insert(project.clone());
             }
+            // Nothing delays automatic deploys, so this commit must be deployed soon.
             AppEvent::Pushed { project, is_awaited: true } => {
                 self.pushed.insert(project.clone(), picture.now);
             }
@@ -198,6 +210,7 @@ impl Promise for Commits {
             AppEvent::Tick { .. } if picture.is_calm_for(ACTS_WITHIN_MS) => {
                 for (project, pushed) in &self.pushed {
                     let is_late = picture.now > pushed + ACTS_WITHIN_MS;
+                    // The push counts as a command. Any other command may have delayed the deploy.
                     if is_late && picture.projects[project].is_alone_since(*pushed) {
                         return Err(format!("the last commit of {project} is not deployed"));
                     }
@@ -225,9 +238,11 @@ impl Promise for Messages {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "messages have only had news";
 
+    /// Fails if a notification has the wrong number, or repeats a problem that is not over.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
-        // A node without a majority sends its own, with the number 0.
+        // A node without a majority sends messages of its own, with the number 0. They are skipped.
         let AppEvent::Notified { number: number @ 1.., begun, ended } = event else { return Ok(false) };
+        // The same message may be delivered again.
         if self.all.get(number) == Some(event) {
             return Ok(false);
         }

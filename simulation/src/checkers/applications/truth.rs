@@ -27,6 +27,7 @@ impl Truth {
     /// Judges a node's answer to a question that was `asked` at this time. The error continues the
     /// sentence "h1 says that".
     fn judge(&self, picture: &Picture, asked: u64, claim: &Claim) -> Result<(), String> {
+        // A claim is true if it was true at some time since then.
         let from = asked.saturating_sub(AGE_MAX_MS);
         match claim {
             Claim::Running { project, services, version } => {
@@ -80,8 +81,9 @@ impl Truth {
         Ok(())
     }
 
-    /// `health` must name a service that has been down, or a port that has failed, ever since
-    /// `from`.
+    /// Judges the claim of `health` that there is no problem. That is false if a service has been
+    /// down, or a port has failed, ever since `from`. A project with a command under way in that
+    /// time is not judged.
     fn judge_health(&self, picture: &Picture, from: u64) -> Result<(), String> {
         for (project, handling) in &picture.projects {
             if picture.was_busy(project, from) {
@@ -121,10 +123,12 @@ impl Promise for Truth {
                 self.judge(picture, *asked_ms, claim).map_err(|what| format!("h{by} says that {what}"))?;
                 return Ok(true);
             }
+            // A write without a parent is the first one on an empty volume.
             AppEvent::Wrote { service, parent: None, .. } => {
                 self.begun.insert(service.clone(), picture.now);
             }
             AppEvent::Tick { unserved } => {
+                // A port that still fails keeps the time of its first failure.
                 let since = |key: &(String, HostId)| self.unserved.get(key).copied().unwrap_or(picture.now);
                 self.unserved = unserved.iter().map(|key| (key.clone(), since(key))).collect();
             }

@@ -56,6 +56,7 @@ fn may_end(picture: &Picture, ended: &Ended) -> bool {
     let Ended { start, at } = ended;
     let since_before_the_end = |ms: u64| picture.until_now(at.saturating_sub(ms));
 
+    // The host was in trouble recently, so the fleet may have moved the service away.
     let was_given_up = can_leave(picture, &start.service)
         && !picture.held(start.host, since_before_the_end(HOST_PATIENCE_MS + CATCH_UP_MS), is_sound);
     let can_run_containers = |host: &HostCondition| host.has_engine && !host.is_lost;
@@ -79,6 +80,7 @@ fn may_follow_a_command(picture: &Picture, Ended { start, at }: &Ended) -> bool 
     picture.was_busy(start.project(), caught_up.unwrap_or(0).saturating_sub(CATCH_UP_MS))
 }
 
+/// Whether a mishap that the plan has inflicted on the container's host explains its end.
 fn follows_a_mishap(picture: &Picture, Ended { start, at }: &Ended) -> bool {
     // A sidecar ends when the container that it belongs to starts again, after that one's pause.
     let delay_max_ms = if start.service_name() == SIDECAR { PAUSE_MAX_MS } else { MISHAP_MS };
@@ -106,18 +108,21 @@ fn deadline(picture: &Picture, service: &ServiceId) -> Option<u64> {
     let (project, _) = service;
     let handling = &picture.projects[project];
     let shape = picture.shape(project);
+    // A service that has never run has no deadline.
     let last = ends_of(picture, service).next_back()?;
     if must_stay_down(picture, project) {
         return None;
     }
 
-    // The clock starts when the last obstacle is gone.
+    // The clock starts when the last obstacle is gone: a container that somebody has started by
+    // hand on the data, a host in trouble, or a command under way.
     let foreign_writers = ends_of_writers(picture, project).filter(|ended| ended.start.is_foreign);
     let foreign_writer_ended = foreign_writers.map(|ended| ended.at).max().unwrap_or(0);
     let host_is_ready = host_available_since(picture, last)? + HEALTHY_AFTER;
     let can_start = host_is_ready.max(last.at).max(handling.settled).max(foreign_writer_ended);
 
-    // Attempts that have failed meanwhile can have raised the pause to its limit.
+    // Attempts that have failed meanwhile can have raised the pause to its limit. A host without a
+    // node makes no attempts, so its engine does not matter.
     let engine_works = |host: &HostCondition| host.has_engine || !host.has_node;
     let had_bad_engine =
         picture.hosts().any(|host| !picture.held(host, picture.until_now(last.at), engine_works));
@@ -127,6 +132,7 @@ fn deadline(picture: &Picture, service: &ServiceId) -> Option<u64> {
         restart_pause_ms(picture, last)
     };
 
+    // The service may have to wait for the project's Compose job and its hook.
     let jobs_ms = shape.job_ms.unwrap_or(0) + shape.routine.hook_ms.unwrap_or(0);
     Some(can_start + pause_ms + jobs_ms + BACK_WITHIN_MS)
 }
@@ -179,8 +185,10 @@ fn restarts_without_a_quorum(picture: &Picture, Ended { start, at }: &Ended) -> 
         let removes = !matches!(mishap.kind, Mishap::Crash | Mishap::ForeignWriter);
         mishap.host == start.host && mishap.at >= start.at && removes
     });
+    // No command for the project has begun since the start, and none has ended after the end.
     let is_untouched = handling.commanded < start.at && handling.settled < *at && !is_removed;
 
+    // Automatic failover (`max_loss`) binds the containers to a lease, which needs a majority.
     let has_lease = handling.max_loss.is_some();
     is_noted && is_untouched && !has_lease && !can_leave(picture, &start.service)
 }
@@ -214,7 +222,8 @@ fn must_serve(picture: &Picture, project: &str, host: HostId) -> bool {
 }
 
 impl Uptime {
-    /// Fails if a container has ended without a reason.
+    /// Fails if a container has ended without a reason. An end is judged after a short delay, by
+    /// which the state of its host is known.
     fn check_suspects(&mut self, picture: &Picture) -> Result<(), String> {
         let due: Vec<Ended> =
             self.suspects.extract_if(.., |ended| ended.at + HOST_REPORT_MS < picture.now).collect();
@@ -248,8 +257,10 @@ impl Promise for Uptime {
     const PROPERTY: Property = Property::Liveness;
     const CHECKED: &'static str = "containers have ended for a reason, and were back in time";
 
+    /// Notes the end of a container that should stay up, to be judged at a later tick.
     fn ended(&mut self, picture: &Picture, start: &Start, code: i64) -> Result<bool, String> {
         let should_stay_up = !start.is_foreign && ![JOB, HOOK, REPORT].contains(&start.service_name());
+        // `CRASHED`: the program has failed by itself, which needs no other reason.
         if should_stay_up && code != CRASHED {
             self.suspects.push(Ended { start: start.clone(), at: picture.now });
         }
@@ -260,7 +271,7 @@ impl Promise for Uptime {
         self.ended(picture, start, 0)
     }
 
-    /// Its outage has begun when it was frozen.
+    /// The end of a frozen container needs no check: its outage has begun when it was frozen.
     fn killed(&mut self, _: &Picture, _: &Start, _code: i64) -> Result<bool, String> {
         Ok(false)
     }
@@ -272,6 +283,8 @@ impl Promise for Uptime {
                 check_services(picture)?;
                 self.check_ports(picture, unserved)?;
             }
+            // A restore, move or failover may fail only with a cause: a host in trouble, another
+            // command, a mishap, or a host that leaves.
             AppEvent::JobFailed { project, begun_ms, why } => {
                 let span = picture.until_now(begun_ms.saturating_sub(HEALTHY_AFTER));
                 let is_calm = picture.hosts().all(|host| picture.held(host, span, is_sound));

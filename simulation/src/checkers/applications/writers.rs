@@ -46,9 +46,10 @@ fn has_failed_over(picture: &Picture, worker: &Start) -> bool {
     has_lease && has_stopped && !picture.running.values().any(is_database)
 }
 
-/// Whether a worker that may run twice has a reason to.
+/// Whether the fleet has a reason to start the worker `new` while `old` still runs. Only for
+/// projects that allow two workers at once.
 fn may_start_beside(picture: &Picture, new: &Start, old: &Start) -> bool {
-    // The new container's host has had this worker before `old` replaced it.
+    // `new` is a restart if its host has run this worker before `old` replaced it.
     let was_replaced =
         |start: &Start| start.service == new.service && start.host == new.host && start.at <= old.at;
     let is_restart = picture.ended.iter().any(|ended| was_replaced(&ended.start));
@@ -59,11 +60,12 @@ fn may_start_beside(picture: &Picture, new: &Start, old: &Start) -> bool {
         || (is_restart && picture.excuses(Reason::Restart, new))
 }
 
-/// Whether the fleet cannot prevent that these containers run on two hosts.
+/// Whether the fleet cannot prevent that these two containers of one service run on two hosts.
 fn is_beyond_control(picture: &Picture, new: &Start, old: &Start) -> bool {
     if old.host == new.host {
         return false;
     }
+    // A lost host has died or has lost its first node, so nobody can stop its worker.
     let is_worker = !has_data(new.service_name());
     if is_worker && (picture.condition(old.host).is_lost || picture.condition(new.host).is_lost) {
         return true;
@@ -83,6 +85,8 @@ impl Promise for OneWriter {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "databases and workers have started without a second one";
 
+    /// Fails if a database or a worker starts beside another container of its service without an
+    /// excuse.
     fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
         let (project, service) = &new.service;
         if new.is_foreign || !(has_data(service) || service == WORKER) {
@@ -116,6 +120,7 @@ impl Promise for OneWriter {
         }
 
         let recently = picture.last(SURPLUS_MS);
+        // The container has had the time to start, and its node the time to stop a surplus one.
         let is_established = |start: &Start| {
             picture.held(start.host, recently, is_sound) && start.at + REPLACEMENT_MS < picture.now
         };
