@@ -27,7 +27,8 @@ impl Points {
         if stalled_ms > TOLERANCE_MS { stalled_ms } else { 0 }
     }
 
-    /// The age of a point, or of its copy in a target.
+    /// The age of a point, or of its copy in a target: its age in log time, plus the time that log
+    /// time has stood still. `taken` is its log time, and `unix_ms` its wall clock time.
     pub(crate) fn age_ms(&self, session: &Session, taken: LogTime, unix_ms: u64, now: LogTime) -> u64 {
         if taken == LogTime(0) {
             // The point is from a log that was lost.
@@ -38,8 +39,9 @@ impl Points {
 
     /// How long before the point of `unix_ms` the writes begin that its restore would lose.
     ///
-    /// That is usually 0. But after an undo, the point can be of another generation of the volumes,
-    /// which never had the present one's writes. The loss then begins where the two diverged.
+    /// That is usually 0. But each restore, move, failover or undo replaces the session's volumes
+    /// with another set, a *generation*. If the point is of a replaced generation, the loss begins
+    /// where that one and the present one diverged.
     pub(crate) fn loss_before_ms(session: &Session, unix_ms: u64) -> u64 {
         let existing_at_the_point = session.generations.retained.iter().filter(|generation| {
             let had_begun = generation.start.as_ref().is_none_or(|start| start.unix_ms <= unix_ms);
@@ -51,7 +53,8 @@ impl Points {
         unix_ms.saturating_sub(diverged_ms.unwrap_or(unix_ms))
     }
 
-    /// Whether a point has become due while log time stood still.
+    /// Whether the next scheduled point is due by the true age of the newest one, which includes
+    /// the time that log time has stood still. False if the last attempt has failed.
     pub(super) fn is_overdue(&self, session: &Session, every_ms: u64, now: LogTime) -> bool {
         let Some(last) = &session.last_attempt else { return false };
         let Some(newest) = session.own_points().next() else { return false };

@@ -38,7 +38,7 @@ const BATCHES_AT_ONCE: usize = 2;
 pub(super) enum Scope {
     /// Only what the previous point has there. That takes no time, so it suits a move, during
     /// which the application is down.
-    Kept,
+    OnlyFromPrevious,
     Files,
     FilesAndImages,
 }
@@ -70,8 +70,9 @@ struct Saver<'a, 'b> {
 }
 
 impl Saver<'_, '_> {
-    /// Returns whether the point has the blob afterwards. `open` is awaited only if the blob has
-    /// to be read, and gives `None` if no node has it.
+    /// Adds a blob to the new point, from the previous point if possible. Returns whether the new
+    /// point has it afterwards. `open` is awaited only if the blob has to be read, and gives `None`
+    /// if no node has it.
     async fn save(
         &mut self,
         name: String,
@@ -82,7 +83,7 @@ impl Saver<'_, '_> {
             self.saved.insert(name);
             return Ok(true);
         }
-        if self.scope == Scope::Kept {
+        if self.scope == Scope::OnlyFromPrevious {
             return Ok(false);
         }
         let Some(reader) = open.await else { return Ok(false) };
@@ -103,8 +104,9 @@ impl Saver<'_, '_> {
 }
 
 impl Points {
-    /// Adds the files and images of an application to a new point. One that no node has does not
-    /// fail the point: the result lists it in `lacks`.
+    /// Adds the mounted files and the images of an application to a new point, as far as `scope`
+    /// asks. `entry` has the application's records, and `runs` are its containers with volumes. A
+    /// missing file or image does not fail the point: the result lists it in `lacks`.
     pub(super) async fn save_blobs(
         &self,
         reading: &mut Reading<'_>,
@@ -154,6 +156,7 @@ impl Points {
         let hosting = &self.lifecycle.hosting;
         let variants = Box::pin(hosting.layers().saved(&name)).await;
 
+        // After the first missing layer, nothing more is saved, not even of other platforms.
         let mut is_whole = !variants.is_empty();
         for image in variants {
             for blob in Vec::from_iter(image.blobs()) {
@@ -171,8 +174,10 @@ impl Points {
         Ok(())
     }
 
-    /// Stores the files of a point on this node, and the images that the fleet has lost.
+    /// Copies blobs from a point into this node's stores: all archives of mounted files, and the
+    /// images that the fleet has lost.
     pub(super) async fn restore_blobs(&self, source: &Source, progress: &Progress) -> Result<(), Failure> {
+        // A point from before release 0.21.0 has no blobs.
         let Some(application) = Application::of(&source.root)? else { return Ok(()) };
         let hosting = &self.lifecycle.hosting;
         let layers = hosting.layers();
@@ -197,7 +202,8 @@ impl Points {
     }
 }
 
-/// The images of the services, of their `pre_start` hooks, and of the runs.
+/// The images of the services that run or may run at any time, of all `pre_start` hooks, and of the
+/// containers in `runs`.
 fn needed_images(services: &[&Service], runs: &[SavedRun]) -> BTreeSet<ImageReference> {
     let mut images = Vec::new();
     for service in services.iter().filter(|service| service.needs_image()) {

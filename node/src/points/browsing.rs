@@ -40,6 +40,7 @@ pub(super) fn shown_name(volume: &str) -> String {
     volume_folder(volume).map_or_else(|| volume.to_owned(), |(_, path)| written_path(path))
 }
 
+/// A file of a point, as the API shows it.
 fn view(volume: &str, entry: &Entry) -> PointFile {
     let stat = entry.stat;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -91,6 +92,7 @@ impl<'a> Found<'a> {
         view(&self.volume, self.entry).path
     }
 
+    /// The file, or the tree of the folder. Fails for the kinds of files that have no content.
     pub(super) fn readable(&self) -> Result<Readable<'a>, Failure> {
         // Of several hard links, only the first has the content.
         let entry = self.entry.same_as.as_ref().and_then(|first| self.tree.find(first)).unwrap_or(self.entry);
@@ -98,6 +100,8 @@ impl<'a> Found<'a> {
         match (entry.stat.kind, view(&self.volume, entry).target) {
             (Kind::File, _) => Ok(Readable::File(entry)),
             (Kind::Folder, _) => {
+                // The tar's top folder gets the last real name in the path, or in the volume's
+                // name.
                 let whole = format!("{}/{}", self.volume, String::from_utf8_lossy(&entry.path));
                 let top = whole.rsplit('/').find(|part| !["", ".", "..", "~"].contains(part));
                 let tree = self.tree.subtree(&entry.path).unwrap_or_default();
@@ -109,7 +113,8 @@ impl<'a> Found<'a> {
     }
 }
 
-/// The entries of a folder, or one file. Without a `place`, the volumes.
+/// The entries of the folder at `place`, or the one file there. If `place` is empty, one entry for
+/// each volume.
 pub(super) fn list(trees: &[(String, Tree)], place: &str, project: &str) -> Result<Vec<PointFile>, Failure> {
     if place.is_empty() {
         let volume_view = |(name, tree): &(String, Tree)| {

@@ -68,9 +68,12 @@ impl Attempt {
         self.freeze_with(namespaces, WholeRequest::Freeze).await
     }
 
-    /// The keys that belong to the job's retained generation, of the caches that still have them.
+    /// Downloads the keys that the caches had when the volumes that this job saves were replaced by
+    /// a switch (a restore, move, failover or undo). Leaves out the caches that no longer have
+    /// them.
     pub(super) async fn replaced_caches(&self) -> Vec<SavedCache> {
         let Some(chosen) = self.info.session.generations.chosen else { return Vec::new() };
+        // `chosen.switch` counts the switches before that one. Caches count that one too.
         let switch = u64::from(chosen.switch) + 1;
         let namespaces = &self.points.kept_caches(&self.info.session.name);
         let mut caches = self.freeze_with(namespaces, |id| WholeRequest::FreezeReplaced { id, switch }).await;
@@ -78,7 +81,8 @@ impl Attempt {
         self.fetch_caches(caches).await
     }
 
-    /// Freezes all caches at the same time. `request` gets a new id for each.
+    /// Lets all caches set keys aside at the same time. `request` gets a new id for each. The
+    /// `dump` of each result is still empty, or has the error.
     async fn freeze_with(
         &self,
         namespaces: &[String],
@@ -117,7 +121,8 @@ impl Attempt {
         caches: &[SavedCache],
     ) -> Result<Vec<String>, Failure> {
         // A cache without a quorum must not cost a database its backups, so the last attempt goes
-        // on without it. A move does not restore caches at all.
+        // on without it. A move does not restore caches at all. `runs` has only the containers with
+        // volumes.
         let has_volumes = !self.info.runs.is_empty();
         let is_last_attempt = self.job.failures >= FAILURES_BEFORE_OMISSION;
         let may_lack = has_volumes && (is_last_attempt || self.job.task == Task::Move);
@@ -144,20 +149,24 @@ impl Attempt {
         Ok(lacks)
     }
 
-    /// Gives the caches the keys that belong to the volumes to which the job has switched.
+    /// Makes the caches match the volumes that this job has just put in place: a restore or a copy
+    /// loads the point's keys, and an undo brings back the replaced keys. Other jobs change
+    /// nothing.
     pub(super) async fn switch_caches(&self) -> Result<(), Failure> {
         let session = &self.info.session;
         // The same in every attempt, so that the step can be repeated.
-        let job = lot(&[self.job.id.to_string().as_bytes(), &self.job.began.0.to_le_bytes()]);
+        let job_hash = lot(&[self.job.id.to_string().as_bytes(), &self.job.began.0.to_le_bytes()]);
         let switch = u64::from(session.switches);
 
         match self.job.task {
             Task::Restore | Task::Copy => {
                 self.progress.begin("restoring the caches", 0);
-                self.points.restore_caches(&session.name, self.source_point()?, job, switch).await
+                self.points.restore_caches(&session.name, self.source_point()?, job_hash, switch).await
             }
             Task::Undo => {
-                // A cache has only the keys that the switch before this one has replaced.
+                // A cache has only the keys that the switch before this one has replaced. If the
+                // undo reverts that switch, the count has risen twice since `chosen.switch`: for
+                // that switch, and for the undo.
                 let chosen = session.generations.chosen;
                 let undoes_an_older_switch =
                     chosen.is_some_and(|chosen| chosen.switch + 2 != session.switches);
@@ -165,7 +174,9 @@ impl Attempt {
                     return Ok(());
                 }
                 for namespace in self.caches().await? {
-                    self.points.change_cache(&namespace, WholeRequest::Undo { job, switch }).await?;
+                    self.points
+                        .change_cache(&namespace, WholeRequest::Undo { job: job_hash, switch })
+                        .await?;
                 }
                 Ok(())
             }
@@ -200,7 +211,8 @@ impl Points {
     }
 
     /// Replaces the keys of a project's caches by those in a point. A cache that the point does not
-    /// have stays as it is. `job` and `switch` go into [`WholeRequest::Restore`].
+    /// have stays as it is. `job` identifies this restore, so that it can be repeated. `switch` is
+    /// the session's count of switches, by which an undo finds the replaced keys.
     pub(crate) async fn restore_caches(
         self: &Arc<Self>,
         name: &SessionId,

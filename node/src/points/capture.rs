@@ -95,7 +95,8 @@ struct Moment {
 }
 
 impl Attempt {
-    /// Takes the point of a job: one that a user or a schedule has asked for, or that of a move.
+    /// Takes a recovery point: one that a user or a schedule has asked for, or that of a move. If
+    /// the pause would exceed its limit, the report has an error and a draft instead.
     pub(super) async fn capture(&self) -> Result<Report, Failure> {
         // Fails on a node without an engine, before any other node is asked.
         self.points.volume_host()?;
@@ -110,10 +111,12 @@ impl Attempt {
         let mut moment = if let Some(before) = &before_removal {
             Box::pin(capture.while_down(before)).await?
         } else if self.is_handover() {
+            // This host has lost its engine, and takes a last point before the failover.
             capture.without_engine().await?
         } else if consistency == Consistency::Stop {
             capture.with_a_stop().await?
         } else if !Box::pin(capture.take_tars()).await? {
+            // The `tar` hooks have run, and no file is left to read from the disk.
             capture.with_only_tars().await?
         } else {
             let method = if consistency == Consistency::Clone { InPause::Clone } else { InPause::Read };
@@ -133,9 +136,10 @@ impl Attempt {
         Ok(Report::Captured(Box::new(point)))
     }
 
-    /// Opens the volumes of `info`, and chooses the holders.
+    /// Opens the volumes of `info`, and chooses the holders: the nodes that will store the point.
     async fn begin_capture(&self, info: &SessionInfo) -> Result<Capture<'_>, Failure> {
         let volumes = info.volumes();
+        // Fails if a volume has vanished. That check needs the engine, which a handover lacks.
         if !self.is_handover() {
             let names: Vec<&str> = volumes.iter().map(String::as_str).collect();
             self.points.lifecycle.hosting.check_gone(&names).await?;
@@ -152,11 +156,12 @@ impl Attempt {
     /// the fleet, the image store has them.
     fn scope(&self, reason: PointReason) -> Scope {
         if self.job.task == Task::Move {
-            return Scope::Kept;
+            return Scope::OnlyFromPrevious;
         }
         if self.is_handover() {
             return Scope::Files;
         }
+        // A point without data saves the definition of a project.
         let is_project = self.info.is_project() || !reason.has_data();
         let has_target = self.points.target_of(&self.info.session, is_project).is_some();
         if has_target { Scope::FilesAndImages } else { Scope::Files }
@@ -186,8 +191,9 @@ impl Attempt {
         is_scheduled && self.info.session.has_default_schedule() && !self.is_handover()
     }
 
-    /// Makes a point of volumes that a switch has replaced. `info` and `unix_ms`: the session and
-    /// the wall clock at that switch.
+    /// Makes a point of volumes that a switch (a restore, move, failover or undo) has replaced.
+    /// `info` and `unix_ms` are the session and the wall clock at that switch. Without `unix_ms`,
+    /// the point gets the present time.
     pub(super) async fn capture_retained(
         &self,
         info: SessionInfo,
@@ -195,6 +201,7 @@ impl Attempt {
         unix_ms: Option<u64>,
     ) -> Result<Point, Failure> {
         let mut capture = Capture::new(self, &info, volumes).await?;
+        // The present keys of the caches do not belong to these volumes.
         capture.caches.clear();
         capture.while_running(1).await?;
 
@@ -241,6 +248,8 @@ impl Moment {
 }
 
 impl<'a> Capture<'a> {
+    /// Opens the volumes, reads the earlier point whose packs the new one can share, and chooses
+    /// the nodes that will store it. `volumes` are names on the engine.
     async fn new(attempt: &'a Attempt, info: &SessionInfo, volumes: Vec<String>) -> Result<Self, Failure> {
         let Attempt { points, job, .. } = attempt;
         let project = attempt.project().await?;
@@ -249,20 +258,23 @@ impl<'a> Capture<'a> {
         for volume in &volumes {
             files.push((info.session.given_name(volume).to_owned(), attempt.open_to_read(volume).await?));
         }
+        // A restored volume has a new name on the engine, but users know it by the same name. A
+        // point can have only one volume of that name.
         let distinct_names = files.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len();
         if distinct_names < files.len() {
             return Err(Failure::lasting("the session's runs use two generations of one volume"));
         }
 
         let keys = points.keys()?;
+        // Share the packs of a move's draft, or else of the job's `source`, an earlier point.
         let mut base = None;
-        let mut previous = None;
+        let mut base_contents = None;
         if job.failures < FAILURES_BEFORE_FULL_POINT
             && let Some(earlier) = job.draft.as_ref().or(job.source.as_ref())
             && let Some(contents) = attempt.read_base(earlier, &keys).await
         {
             base = Some(earlier);
-            previous = Some(contents);
+            base_contents = Some(contents);
         }
 
         // The target of a move needs the packs anyway, and the base's holders have most of them.
@@ -274,7 +286,8 @@ impl<'a> Capture<'a> {
 
         let mut nonce = [0; 12];
         Runtime::entropy(&mut nonce);
-        let scanner = blocking(move || Ok::<_, Failure>(Scanner::new(keys, nonce, files, previous))).await?;
+        let scanner =
+            blocking(move || Ok::<_, Failure>(Scanner::new(keys, nonce, files, base_contents))).await?;
         Ok(Self {
             attempt,
             reading: Reading::new(scanner, uploader, &attempt.progress),
@@ -323,14 +336,15 @@ impl<'a> Capture<'a> {
             }
         }
 
-        if self.dumped_ms.is_none() {
+        let has_run_a_hook = self.dumped_ms.is_some();
+        if !has_run_a_hook {
             return Ok(!self.volumes.is_empty());
         }
         self.reading.scan(AHEAD, |scanner| scanner.has_files_outside_tars()).await
     }
 
-    /// Runs the `tar` hook of a service, if it has one and its container runs. Otherwise its files
-    /// are read from the disk.
+    /// Runs the `tar` hook of a service, if it has one and the container of `run` is running.
+    /// Otherwise this does nothing, and the service's files are later read from the disk.
     async fn take_tar_of(&mut self, service: &Service, run: &Kept) -> Result<(), Failure> {
         let Some(hook) = service.tar_hook.as_ref() else { return Ok(()) };
         let attempt = self.attempt;
@@ -369,12 +383,14 @@ impl<'a> Capture<'a> {
         let session = &self.attempt.info.session;
         let names = Vec::from_iter(self.volumes.iter().map(|name| session.given_name(name))).join(", ");
         let what = if round == Round::Running { names } else { format!("the last changes of {names}") };
+        // Planted bug: the point lacks what was written since the last round.
         longshore_core::mutant!("skip-second-pass" => if round != Round::Running { return Ok(()) });
         self.reading.begin(round, &format!("reading {what}")).await
     }
 
-    /// Reads the volumes while their containers run. Further rounds, up to `rounds_max`, follow for
-    /// as long as they shorten the pause.
+    /// Reads the volumes while their containers run, so that little is left for the pause. It makes
+    /// up to `rounds_max` passes, for as long as the *unsettled* bytes shrink: those of files that
+    /// were written so recently that they must be read again.
     async fn while_running(&mut self, rounds_max: u32) -> Result<(), Failure> {
         let mut unsettled_before = u64::MAX;
         for round in 1..=rounds_max {
@@ -422,12 +438,15 @@ impl<'a> Capture<'a> {
         Ok(Moment { caches, ..Moment::now(info) })
     }
 
-    /// For `--consistency stop`, and for both points of a move.
+    /// Reads the volumes, and stops the containers for the last changes. It serves `--consistency
+    /// stop`, and both points of a move.
     async fn with_a_stop(&mut self) -> Result<Moment, Failure> {
         let attempt = self.attempt;
+        // Fails if a container outside the session writes to the volumes.
         check_strangers(&attempt.info, &attempt.points.volume_host()?.users(&self.volumes).await?)?;
 
-        // The first point of a move is only a draft, from which the target fills its volumes.
+        // The first point of a move is only a draft, from which the target fills its volumes. It
+        // needs no stop.
         let is_draft = attempt.job.task == Task::Move && attempt.job.step == Step::Capture;
         if is_draft {
             self.while_running(1).await?;
@@ -437,7 +456,8 @@ impl<'a> Capture<'a> {
         self.while_stopped().await
     }
 
-    /// Reads what can be read before a pause. Returns why the pause would be too short, if so.
+    /// Reads what can be read before a pause. Returns an error for the user if the rest would not
+    /// fit into the pause. `None`: go on and pause.
     async fn prepare_pause(&mut self, method: InPause) -> Result<Option<String>, Failure> {
         // A host that cannot clone, or cannot pause, fails before anything is read.
         if method == InPause::Clone {
@@ -457,9 +477,12 @@ impl<'a> Capture<'a> {
     /// Estimates the pause from the changed files and the last round's rate. Returns an error for
     /// the user if that exceeds the limit. `None`: the pause may be long enough.
     async fn why_no_pause(&mut self) -> Result<Option<String>, Failure> {
+        // No round was long enough to measure the rate.
         let Some(bytes_per_s) = self.bytes_per_s else { return Ok(None) };
         let Pending { bytes, largest } = self.reading.scan(AHEAD, |scanner| scanner.pending_bytes()).await?;
 
+        // After a failure of this kind, be stricter, to spare the containers another useless pause.
+        // Some attempts get the usual tolerance at random, so that they can still succeed.
         let advice = self.pause_advice();
         let last_error = self.attempt.info.session.last_attempt.as_ref().and_then(|last| last.error.as_ref());
         let was_too_short = last_error.is_some_and(|error| advice.is_given_in(error));
@@ -474,8 +497,8 @@ impl<'a> Capture<'a> {
         Ok(None)
     }
 
-    /// Ends the job without a pause. What it has read stays as a draft: the base of the next
-    /// attempt.
+    /// Ends the job with `error`, and without a pause. What it has read stays as a draft, whose
+    /// packs the next attempt shares. Drafts need all nodes at release 0.21.0.
     async fn give_up(self, error: String) -> Result<Report, Failure> {
         let attempt = self.attempt;
         let points = &attempt.points;
@@ -485,7 +508,8 @@ impl<'a> Capture<'a> {
         }
 
         let moment = Moment::now(attempt.info.clone());
-        let draft = Box::new(Box::pin(self.finish(&moment, PointReason::Manual, Scope::Kept)).await?);
+        let draft =
+            Box::new(Box::pin(self.finish(&moment, PointReason::Manual, Scope::OnlyFromPrevious)).await?);
         Ok(Report::GaveUp { error: failure.at(&points.name(points.core.me)).text, draft })
     }
 
@@ -506,7 +530,8 @@ impl<'a> Capture<'a> {
         }
     }
 
-    /// Pauses the writers, and reads what has changed since the last round.
+    /// Pauses the containers that write to the volumes, and reads what has changed since the last
+    /// round. Returns the moment that the point shows.
     async fn while_paused(&mut self, method: InPause) -> Result<Moment, Failure> {
         let attempt = self.attempt;
         let writers = self.writers().await?;
@@ -523,11 +548,11 @@ impl<'a> Capture<'a> {
         };
         let (read, frozen) = join(try_join(Box::pin(changes), state), attempt.freeze(&namespaces)).await;
         // The pause ends before any error is returned.
-        let has_held = pause.end().await;
+        let stayed_paused = pause.end().await;
         let ((), info) = read?;
         let moment = Moment::of(info, began);
 
-        if !has_held {
+        if !stayed_paused {
             return Err(Failure::transient("the containers went on before their changes were read"));
         }
         self.check_writers(&writers).await?;
@@ -538,7 +563,8 @@ impl<'a> Capture<'a> {
         Ok(Moment { caches, ..moment })
     }
 
-    /// Reads or clones the changed files. Fails if that outlasts the pause, which has `began`.
+    /// Reads or clones the changed files. `began` is the start of the pause. Fails if the pause
+    /// exceeds its limit.
     async fn read_in_pause(&mut self, method: InPause, round: Round, began: Instant) -> Result<(), Failure> {
         let limit = self.pause_max();
         self.begin(round).await?;
@@ -603,7 +629,8 @@ impl<'a> Capture<'a> {
         Ok(Moment { unix_ms, caches: attempt.fetch_caches(frozen).await, ..moment })
     }
 
-    /// Adds the records, writes the root, and returns once the holders have the whole point.
+    /// Completes the point: adds the session's records, and writes the root, which lists the packs
+    /// and volumes. Returns once the holders, the nodes that store the point, have all of it.
     async fn finish(
         mut self,
         moment: &Moment,
@@ -635,6 +662,7 @@ impl<'a> Capture<'a> {
 
         let new_bytes = uploader.sent_bytes + attempt.job.draft.as_ref().map_or(0, |draft| draft.new_bytes);
         let holders = attempt.complete_holders(uploader, root.packs.values().copied(), root_info).await?;
+        // An import does not show the present volumes, so it says nothing about lost data.
         if reason != PointReason::Import {
             Box::pin(attempt.points.note_losses(&info.session, &root, &self.omissions)).await?;
         }
@@ -669,15 +697,17 @@ impl<'a> Capture<'a> {
         let attempt = self.attempt;
         let entry = attempt.entry(&moment.info, self.project.take()).await?;
         if let (PointReason::Deploy(revision), Some(project)) = (&mut *reason, &entry.project) {
-            // The next deploy may have begun.
+            // The next deploy may have begun. Its records are then of no complete revision, so use
+            // 0.
             *revision = if project.phase.is_rolling() { 0 } else { project.revision };
         }
 
         let mut application = attempt.points.save_blobs(&mut self.reading, entry, runs, scope).await?;
         let has_all_blobs = application.lacks.is_empty();
+        // Whether the point has the images that a copy in a backup target needs.
         let has_images = match scope {
             Scope::Files => false,
-            Scope::Kept => has_all_blobs,
+            Scope::OnlyFromPrevious => has_all_blobs,
             // A point with data must go to the target even if an image is missing. The point of a
             // deploy is taken again instead.
             Scope::FilesAndImages => has_all_blobs || reason.has_data(),

@@ -20,11 +20,13 @@ use super::store::Needs;
 struct Memory {
     /// The packs of each root.
     packs: BTreeMap<Digest, Vec<Digest>>,
-    /// Jobs that may have begun before this process did. It does not know what they count on.
+    /// Data jobs that may have begun before this process did. It does not know which packs they
+    /// count on. `None` until the first complete survey.
     earlier_jobs: Option<BTreeSet<JobId>>,
 }
 
-/// The points of a session, those that its job reads, and those that are not listed.
+/// All points whose packs a session needs: its listed points, those that its job uses, the draft of
+/// a failed attempt, and the point of its warm standby.
 fn all_points(info: &SessionInfo) -> impl Iterator<Item = &Point> {
     let of_job = info.session.job.iter().flat_map(|job| job.source.iter().chain(&job.draft));
     info.session.points.iter().chain(of_job).chain(info.session.backup.unlisted())
@@ -53,9 +55,10 @@ impl Points {
             return Ok(0);
         }
 
-        let generation = self.generation();
-        let has_offered = self.has_offered(generation).await;
+        let recoveries = self.generation();
+        let has_offered = self.has_offered(recoveries).await;
         let sessions = self.router.all_sessions(Some(self.core.me)).await;
+        // Planted bug: the node ignores the groups' answers, and deletes packs that points need.
         longshore_core::mutant!("collect-without-asking" => {
             let store = Arc::clone(&self.store);
             let needs = Needs { as_of, packs: BTreeSet::new(), jobs: BTreeSet::new() };
@@ -66,25 +69,27 @@ impl Points {
         // After a recovery, a group lacks its points until the nodes have offered it the copies in
         // their catalogs. The barrier reveals a recovery during the survey.
         self.core.group.read_barrier().await.map_err(Failure::transient)?;
-        if !has_offered || generation != self.generation() {
+        if !has_offered || recoveries != self.generation() {
             return Ok(0);
         }
 
-        // A job from before this process began may count on any pack.
-        let jobs: BTreeSet<JobId> =
+        // A backup or restore from before this process began may count on any pack. So nothing is
+        // deleted until all those that the first survey saw have ended.
+        let data_jobs: BTreeSet<JobId> =
             sessions.iter().filter_map(|info| Some(info.session.job.as_ref()?.id)).collect();
-        let earlier_jobs = memory.earlier_jobs.get_or_insert_with(|| jobs.clone());
-        earlier_jobs.retain(|job| jobs.contains(job));
+        let earlier_jobs = memory.earlier_jobs.get_or_insert_with(|| data_jobs.clone());
+        earlier_jobs.retain(|job| data_jobs.contains(job));
         if !earlier_jobs.is_empty() {
             return Ok(0);
         }
 
         let packs = self.needed_packs(&sessions, memory).await?;
         let store = Arc::clone(&self.store);
-        blocking(move || store.collect(Needs { as_of, packs, jobs })).await
+        blocking(move || store.collect(Needs { as_of, packs, jobs: data_jobs })).await
     }
 
-    /// The roots and packs of all points that this node holds for these sessions.
+    /// The digests of all that this node must keep for these sessions: the root of each point that
+    /// it holds, and the packs which that root lists. `memory` spares reading a root twice.
     async fn needed_packs(
         self: &Arc<Self>,
         sessions: &[SessionInfo],
@@ -106,7 +111,7 @@ impl Points {
                     let packs = source.root.packs.values().map(|pack| pack.digest);
                     memory.packs.insert(root, packs.collect());
                 }
-                // Without its root, its packs are of no use.
+                // The root is lost for good, and without it the point's packs are of no use.
                 Err(failure) if point.is_damaged && !failure.may_pass => {}
                 Err(failure) => return Err(failure),
             }

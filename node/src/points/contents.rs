@@ -53,6 +53,7 @@ impl Contents {
 
     /// Renames and isolates everything, so that it can run beside the original.
     fn make_copy(&mut self, copier: Copier<'_>) {
+        // In a test, a container that needs its host may fail although the point is good.
         for SavedRun { plan, .. } in &self.runs {
             if copier.is_test && reaches_its_host(&plan.spec.container) {
                 self.excuses.insert(copier.container_name(plan.name()), Excuse::Inconclusive);
@@ -100,6 +101,7 @@ impl Contents {
     }
 
     /// Prepares a restore of the point's data into another project, `present`, which is deployed.
+    /// The services of `present` take the place of the point's, and get its volumes.
     fn give_to(&mut self, present: SavedProject, copier: Copier<'_>) -> Result<(), Failure> {
         let original = self.project.take().unwrap_or_default();
         let in_point = Vec::from_iter(self.volumes.keys().cloned());
@@ -115,7 +117,8 @@ impl Contents {
 }
 
 impl Points {
-    /// What `task` makes of the point with this root, in the session `name`.
+    /// The volumes, containers and project that the session `name` gets if `task` uses the point
+    /// with this root. If the point is of another session, they are adapted to `name`.
     pub(super) async fn contents(
         &self,
         root: &Root,
@@ -140,7 +143,8 @@ impl Points {
         }
 
         let present = self.deployed(name).await?;
-        if original == *name {
+        let is_own_point = original == *name;
+        if is_own_point {
             contents.return_to_original(present.as_ref(), name);
             return Ok(contents);
         }
@@ -162,7 +166,8 @@ impl Points {
         Ok(info.and_then(|info| SavedProject::of(&info.project, &Vec::from_iter(&info.runs))))
     }
 
-    /// What `task` would do with a point in the session `present`. Changes nothing.
+    /// What `task` would do with a point in the session `present`: what would run, and what would
+    /// be lost or left out. Changes nothing.
     pub(crate) async fn preview(
         self: &Arc<Self>,
         point: &Point,
@@ -189,6 +194,7 @@ impl Points {
             preview.remarks.extend(unrestored_caches(&application.lacks));
         }
 
+        // Only a session's own point can be compared with its present state.
         if payload.session == *name {
             preview.discards = payload.discards(present);
             if let Some(saved) = &contents.project {
@@ -198,8 +204,8 @@ impl Points {
         Ok(Preview { project: contents.project, ..preview })
     }
 
-    /// Gets the files and images of the services without volumes. They may be from a deploy that
-    /// only the point still has.
+    /// Gets the files and images of the services without volumes that a restore will start. They
+    /// may be from a deploy that only the point still has.
     pub(super) async fn provide_project(&self, source: &Source, contents: &Contents) -> Result<(), Failure> {
         let Some(project) = &contents.project else { return Ok(()) };
         Box::pin(self.restore_blobs(source, &Progress::new())).await?;
@@ -213,10 +219,12 @@ impl Points {
                 continue;
             }
 
-            // A service with constraints may need another platform than this host's.
+            // A service with constraints may need another platform than this host's, so only its
+            // files are fetched. Otherwise this host pulls or builds the images for itself.
             let has_constraints = service.places != Default::default();
-            let images = if has_constraints { None } else { Some(Sharing::Alone) };
-            let provided = self.lifecycle.hosting.provide_for_a_restore(&service.container, images).await;
+            let image_sharing = if has_constraints { None } else { Some(Sharing::Alone) };
+            let provided =
+                self.lifecycle.hosting.provide_for_a_restore(&service.container, image_sharing).await;
             provided.map_err(|error| Failure::from(error).at(&format!("service {}", service.name)))?;
         }
         Ok(())

@@ -46,8 +46,9 @@ impl Points {
         self.core.group.with_state(|state| state.default_backups)
     }
 
-    /// The next change that the fleet's default backups need for a session: to turn them on or
-    /// off, or to remove the oldest point because they take too much of a disk.
+    /// The next change that the fleet's default backups need for a session: to turn them on or off,
+    /// or to remove the oldest point because they take too much of a disk. `None`: no change is
+    /// needed. `runs` are the session's containers with volumes.
     pub(super) fn tend_default(
         &self,
         session: &Session,
@@ -56,6 +57,7 @@ impl Points {
         now: LogTime,
     ) -> Option<SessionChange> {
         if !self.has_default_backups() {
+            // The schedule stays if automatic failover or a warm standby needs it.
             return session.has_only_default().then_some(SessionChange::FollowDefault { is_on: false });
         }
 
@@ -115,13 +117,15 @@ impl Points {
         all
     }
 
-    /// `None`: all of the session's data has a second copy, or needs none.
+    /// Reports a session if some of its data is on one host only. `None`: all of its data has a
+    /// second copy or needs none, or its host does not respond.
     fn one_copy(&self, name: &SessionId, state: &PartitionState) -> Option<OneCopy> {
         let unrecorded = Session::named(name.clone());
         let session = state.sessions().get(name).unwrap_or(&unrecorded);
         let project = state.projects().get(name).filter(|project| !project.services.is_empty());
         let runs = Vec::from_iter(state.operations().stateful(name));
 
+        // A session that expires, and has no schedule of points, needs no second copy.
         let is_temporary = session.ttl_ms.is_some() && session.policy.is_none();
         let home = common_home(&runs).or_else(|| project?.home);
         // The loss of a host is reported as a problem of its own.
@@ -132,6 +136,7 @@ impl Points {
         let is_saved = |home| session.has_copy_beside(home, |node| self.is_member(node));
         let lacks_points = !runs.is_empty() && !common_home(&runs).is_some_and(is_saved);
 
+        // What a new fleet would lack after a restore is in no point.
         let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
         let lacks = comeback(Subject { session, project, runs: &plans }, Destination::NewFleet).lacks;
         let has_data_outside_points = lacks.iter().any(|lack| {

@@ -54,6 +54,7 @@ impl Deletion {
 
         match owners.last() {
             Some(other) => Some(format!("it was created for {other}")),
+            // Without labels, only a name that nobody else would choose shows the owner.
             None if self.has_common_name => Some(format!("it was not created for {}", self.project)),
             None => None,
         }
@@ -78,7 +79,7 @@ impl Points {
     }
 
     /// Removes a volume as soon as no container uses it. Of a user's own folder, it removes only
-    /// the node's link.
+    /// the node's link. `removed` is the time of the project's `down`.
     async fn remove_once_free(
         &self,
         name: &SessionId,
@@ -92,6 +93,7 @@ impl Points {
             match host.remove(volume).await {
                 // `down` does not wait for the containers that a move has left on the former host.
                 Err(VolumeError::InUse(_)) if began.elapsed() < CONTAINERS_GONE_WITHIN => {
+                    // Let this node check now which containers it should remove.
                     self.expected.look();
                     Runtime::sleep(CONTAINERS_POLL).await;
                 }
@@ -100,7 +102,8 @@ impl Points {
         }
     }
 
-    /// Deletes a volume of this host, unless somebody else owns or uses it.
+    /// Deletes a volume of this host, unless somebody else owns or uses it. In a dry run, it only
+    /// returns what it would do.
     pub(super) async fn delete_here(&self, deletion: Deletion) -> Result<Fate, Failure> {
         let Deletion { project, volume, .. } = &deletion;
         let hosting = &self.lifecycle.hosting;
@@ -122,6 +125,8 @@ impl Points {
         }
 
         let other_users = hosting.other_users(project.as_str(), &location).await?;
+        // `removed` is `None` in a dry run. Of a user's own folder, this removes only the node's
+        // link, so the folder still counts as kept below.
         if other_users.is_empty()
             && let Some(removed) = deletion.removed
         {

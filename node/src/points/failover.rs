@@ -89,12 +89,14 @@ impl Attempt {
         let SessionInfo { session, now, .. } = info;
         let Some(failover) = &session.failover else { return Ok(()) };
         // `--max-loss` does not apply once an operator has asked for the failover.
-        if !*self.job.is_bounded {
+        let is_by_operator = !*self.job.is_bounded;
+        if is_by_operator {
             return Ok(());
         }
 
         let point = self.source_point()?;
         let last_write = self.points.latest_write(&session, home, point, now);
+        // An old point loses nothing if no container has written since.
         if failover.would_lose_too_much(point.taken, last_write) && !session.is_wholly_saved() {
             return Err(Failure::lasting(format!(
                 "more than {} would be lost",
@@ -104,8 +106,10 @@ impl Attempt {
         Ok(())
     }
 
-    /// Waits until the old home's containers have certainly stopped, and the session's wait is
-    /// over. If the home confirms its lease meanwhile, the job ends, and that cancels this step.
+    /// Waits until the containers on the session's old host, its home, have certainly stopped, and
+    /// the session's wait before a failover is over. They may run only during the epoch of the
+    /// home's lease. If the home confirms its lease meanwhile, the job ends, and that cancels this
+    /// step.
     pub(super) async fn until_fenced(&self) -> Result<Report, Failure> {
         let (Task::AutoFailover { epoch }, Some(home)) = (&self.job.task, self.job.home) else {
             return Err(Failure::lasting("the job has no lease to wait for"));
@@ -131,6 +135,7 @@ impl Attempt {
                         return Ok(Report::Done);
                     }
                     Some(rest) => pause = pause.min(rest),
+                    // There is no time to count down yet, so look again after the usual pause.
                     None => {}
                 }
             }
@@ -138,8 +143,8 @@ impl Attempt {
         }
     }
 
-    /// How long the switch must still wait. `None`: the lease is not closed yet, or the home has
-    /// armed the session with another epoch.
+    /// How long the failover must still wait. `None`: this `epoch` of the home's lease has not
+    /// ended yet, or the home runs the session under another epoch.
     fn rest_of_wait(&self, session: &Session, home: NodeId, epoch: u64) -> Option<Duration> {
         let term = self.points.leases.term_of(session, home);
         // A failover that an operator has asked for waits only until the containers have stopped.

@@ -28,7 +28,7 @@ impl Points {
         }
     }
 
-    /// The faults of the session's copy in its target.
+    /// Reports or clears the faults of the session's copy in its backup target.
     fn note_copy(&self, session: &Session, is_project: bool) {
         let target = self.target_of(session, is_project);
         let copy = target.and_then(|(name, record)| session.backup.copy_in(&name, record.writer));
@@ -50,8 +50,8 @@ impl Points {
         }
     }
 
-    /// The home that should have armed the session for automatic failover, and has not. While no
-    /// failover could happen, the home leaves the session unarmed on purpose.
+    /// The session's host, if it should run the session under a lease for automatic failover, and
+    /// does not. While no failover could happen, the host goes without a lease on purpose.
     fn unguarded_home(&self, session: &Session, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
         session.failover.as_ref()?;
         let home = common_home(runs)?;
@@ -60,6 +60,7 @@ impl Points {
         (needs_lease && session.epoch_at(home).is_none()).then_some(home)
     }
 
+    /// The warning that a session would not fail over, because `home` runs it without a lease.
     fn guard_gap(&self, session: &Session, home: NodeId) -> Gap {
         let name = &session.name;
         let host = self.name(home);

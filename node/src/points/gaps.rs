@@ -89,9 +89,10 @@ impl Finding {
     }
 }
 
-/// The last scheduled point has failed, or the newest one is older than two intervals.
+/// Reports that scheduled points fail, or that the newest one is older than two intervals.
 fn late_point(examined: &Examined<'_>, session: &Session) -> Option<Finding> {
     let every_ms = session.policy?.every_ms;
+    // A point needs all containers with volumes on one node, and only one copy of each.
     let is_scattered =
         examined.runs.iter().any(|run| run.copies.len() > 1 || run.copies[0].node != examined.home);
     let error = if is_scattered {
@@ -99,6 +100,7 @@ fn late_point(examined: &Examined<'_>, session: &Session) -> Option<Finding> {
     } else {
         session.last_attempt.as_ref().and_then(|attempt| attempt.error.clone())
     };
+    // Without any point, count from the last change of the session.
     let unsaved_ms = examined.age_ms.unwrap_or(examined.now.0.saturating_sub(session.changed.0));
     if error.is_none() && unsaved_ms <= 2 * every_ms {
         return None;
@@ -106,11 +108,12 @@ fn late_point(examined: &Examined<'_>, session: &Session) -> Option<Finding> {
 
     let why = error.map_or_else(String::new, |error| format!(": {error}"));
     let what = format!("{} (policy: {}){why}", examined.freshness(), in_words(every_ms));
-    // A point by hand would not keep the limits of the default.
+    // A point by hand would not keep the limits of the default backups, so do not advise one.
     let words = if session.has_default_schedule() { "project inspect" } else { "point create" };
     Some(Finding::failure(what, examined.command(words)))
 }
 
+/// Reports damaged points. That is a failure only if no intact point of the session's own is left.
 fn damaged_points(examined: &Examined<'_>, session: &Session) -> Option<Finding> {
     let damaged = session.points.iter().filter(|point| point.is_damaged).count();
     if damaged == 0 {
@@ -158,7 +161,8 @@ fn slow_clones(examined: &Examined<'_>, session: &Session, newest: &Point) -> Op
 }
 
 impl Points {
-    /// The most urgent gap of a session, if it has any. `runs`: its runs with volumes.
+    /// The most urgent gap in the protection of a session's data, if there is any. `runs` are its
+    /// containers with volumes. `session` is `None` if they have no record of a session yet.
     pub(crate) fn gap(
         &self,
         name: &SessionId,
@@ -184,14 +188,18 @@ impl Points {
         })
     }
 
+    /// The first that applies: a failover under way, a lost host, or a flaw in the session's points
+    /// or their schedule. `None`: the data is protected.
     fn most_urgent(&self, examined: &Examined<'_>) -> Option<Finding> {
         if let Some(finding) = self.running_failover(examined) {
             return Some(finding);
         }
 
+        // A host whose lease is closed may still respond, but must not run the containers.
         let lease = examined.session.and_then(|session| self.lease_of(session, examined.home));
         let is_lease_closed = lease.is_some_and(|(_, state)| state == LeaseState::Closed);
         let is_lost = (is_lease_closed || !self.responds(examined.home)) && !examined.is_failing_over();
+        // Planted bug: `status` advises taking a point of a host that is lost.
         longshore_core::mutant!("advise-a-point-of-a-dead-host" => if is_lost {
             return Some(Finding::failure(examined.freshness(), examined.command("point create")));
         });
@@ -210,7 +218,7 @@ impl Points {
         Some(finding)
     }
 
-    /// An automatic failover has begun, and has not switched yet.
+    /// Reports an automatic failover that has begun, and has not yet moved the containers.
     fn running_failover(&self, examined: &Examined<'_>) -> Option<Finding> {
         let home = examined.home;
         let session = examined.session?;
@@ -224,6 +232,8 @@ impl Points {
 
         let wait_ms = self.leases.term_of(session, home).wait_ms;
         let silent_ms = self.presence.silent_for(home).map_or(wait_ms, |time| time.as_millis() as u64);
+        // If no operator has asked for it, the failover first waits for the host to return. While
+        // much of that wait is left, advise the command that ends it.
         let is_waiting = *job.is_bounded && job.step == Step::Fence;
         if is_waiting && silent_ms + HASTENED_WITHIN_MS < wait_ms {
             let wait = in_words(wait_ms);
@@ -236,7 +246,7 @@ impl Points {
         Some(Finding::warning(what, examined.command("project inspect")))
     }
 
-    /// `None`: the session is temporary, and so needs no schedule.
+    /// Reports that a session has no schedule of points. `None`: it is temporary, and needs none.
     fn missing_schedule(&self, examined: &Examined<'_>) -> Option<Finding> {
         if examined.session.is_some_and(|session| session.ttl_ms.is_some()) {
             return None;
@@ -268,10 +278,11 @@ impl Points {
             .or_else(|| self.hindered_failover(examined, session))
     }
 
+    /// Reports an older point of which no node with a complete copy responds.
     fn unreachable_old_point(&self, examined: &Examined<'_>, session: &Session) -> Option<Finding> {
         let is_unreachable = |point: &Point| !point.complete().any(|node| self.responds(node));
         let old = session.points.iter().find(|point| is_unreachable(point))?;
-        // That is worse, and `too_few_holders` reports it.
+        // An unreachable newest point is worse, and `too_few_holders` reports it.
         if session.newest().is_some_and(is_unreachable) {
             return None;
         }
@@ -279,6 +290,7 @@ impl Points {
         Some(Finding::warning(what, examined.command("point ls")))
     }
 
+    /// Reports that fewer than two nodes with a complete copy of the newest point respond.
     fn too_few_holders(&self, examined: &Examined<'_>, newest: &Point) -> Option<Finding> {
         let responding = Vec::from_iter(newest.complete().filter(|node| self.responds(*node)));
         match responding[..] {
@@ -290,7 +302,7 @@ impl Points {
         }
     }
 
-    /// Only `holder` responds, of the nodes that have the newest point.
+    /// The warning that only `holder` responds, of the nodes that have the newest point.
     fn single_holder(&self, examined: &Examined<'_>, newest: &Point, holder: NodeId) -> Finding {
         let other_members = self.core.group.with_state(|state| {
             Vec::from_iter(state.membership.members().map(|member| member.id).filter(|node| *node != holder))
@@ -319,6 +331,7 @@ impl Points {
         Finding::warning(what, "longshore node ls")
     }
 
+    /// Reports that a session with `--failover auto` would not fail over if its host were lost.
     fn hindered_failover(&self, examined: &Examined<'_>, session: &Session) -> Option<Finding> {
         if examined.is_failing_over() {
             return None;
@@ -341,7 +354,8 @@ impl Points {
         }
     }
 
-    /// The session's home cannot run it. The hint is the command that brings it back, if any does.
+    /// Reports that the session's host cannot run it. The hint is the command that brings the
+    /// session up on another host, if any does.
     fn lost_home(&self, examined: &Examined<'_>) -> Finding {
         let Examined { session, home, .. } = *examined;
         let trouble = if !self.is_member(home) {
@@ -376,14 +390,16 @@ impl Points {
         }
     }
 
-    /// Why a session with `--failover auto` cannot fail over at present.
+    /// Why a session with `--failover auto` cannot fail over at present. `None`: it can, or it has
+    /// no automatic failover.
     fn why_no_failover(&self, examined: &Examined<'_>, session: &Session) -> Option<String> {
         session.failover.as_ref()?;
         let Examined { runs, home, now, .. } = *examined;
+        // `None`: the host runs the session without a lease, and a failover needs one.
         let armed_epoch = session.epoch_at(home);
-        let point = session.failover_point_from(&self.failover_view(None), runs, home, now);
+        let point_to_restore = session.failover_point_from(&self.failover_view(None), runs, home, now);
 
-        let why = match (armed_epoch, point) {
+        let why = match (armed_epoch, point_to_restore) {
             (None, _) if !self.can_fail_over() => {
                 "that needs three hosts, and three replicas of each group".to_owned()
             }
@@ -400,12 +416,13 @@ impl Points {
             }
             (None, Ok(_)) => format!("the guard of {} does not watch it", self.name(home)),
             (Some(epoch), Ok(_)) => {
-                let last = session.ended.last()?;
-                let is_of_this_outage = last.task == Task::AutoFailover { epoch } && !self.responds(home);
+                let last_data_job = session.ended.last()?;
+                let is_of_this_outage =
+                    last_data_job.task == Task::AutoFailover { epoch } && !self.responds(home);
                 if !is_of_this_outage {
                     return None;
                 }
-                format!("the last attempt has failed: {}", last.error.as_ref()?)
+                format!("the last attempt has failed: {}", last_data_job.error.as_ref()?)
             }
         };
         Some(why)
@@ -424,12 +441,14 @@ impl Points {
         gaps
     }
 
+    /// All gaps in the protection of one group's sessions.
     fn gaps_in_group(&self, group: GroupId, state: &PartitionState, now: LogTime) -> Vec<Gap> {
         let mut runs_by_session: BTreeMap<&SessionId, Vec<&Kept>> = BTreeMap::new();
         for run in state.operations().kept().filter(|run| !run.volumes().is_empty()) {
             runs_by_session.entry(&run.session).or_default().push(run);
         }
 
+        // The most urgent gap of each session with volumes.
         let mut gaps = Vec::new();
         for (name, runs) in &runs_by_session {
             if let Some(gap) = self.gap(name, state.sessions().get(name), runs, now) {
@@ -437,6 +456,7 @@ impl Points {
             }
         }
 
+        // What a restore would lack. That is cached until one of these versions changes.
         let versions = StateVersions { group: state.work_version(), control: self.core.group.version() };
         gaps.extend_from_slice(&self.uncovered.of(group).get(versions, || self.uncovered_in(state)));
 

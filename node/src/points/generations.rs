@@ -23,13 +23,15 @@ impl Points {
         Ok(self.router.sessions(name.partition(), read).await?.pop().ok_or(SessionError::NothingToUndo)?)
     }
 
-    /// The runs to which an undo returns. Without the `number` of a generation, it is the one that
-    /// the session's job has chosen, or else the usual one for an undo.
+    /// The runs (containers) to which an undo returns. `number` names a generation: a set of
+    /// volumes that a restore, move, failover or undo has replaced. Without it, the generation is
+    /// the one that the session's job has chosen, or else the usual one for an undo.
     pub(crate) async fn runs_of_undo(
         &self,
         session: &Session,
         number: Option<u32>,
     ) -> Result<Vec<RunPlan>, Failure> {
+        // Releases before 0.26.0 record only one replaced generation, and do so here.
         if let Some((previous, _)) = &session.previous {
             return Ok(previous.runs.clone());
         }
@@ -45,9 +47,11 @@ impl Points {
 
 impl Attempt {
     /// For a point that a user takes after `down`: the project and its session as they were before.
+    /// `None` for any other point.
     pub(super) async fn before_removal(&self) -> Result<Option<BeforeRemoval>, Failure> {
         let is_by_user = matches!(self.job.task, Task::Point { reason: PointReason::Manual, .. });
-        if !is_by_user || !self.info.runs.is_empty() {
+        let has_containers = !self.info.runs.is_empty();
+        if !is_by_user || has_containers {
             return Ok(None);
         }
         let Some(present) = self.points.router.project(&self.info.session.name).await? else {
@@ -57,7 +61,9 @@ impl Attempt {
         Ok(Some(BeforeRemoval { project: ProjectInfo { project: project.into(), ..present }, info }))
     }
 
-    /// Makes a point of the job's generation. As an import, it never counts as the newest point.
+    /// Makes a pinned point of the generation that the job has chosen: a set of volumes that a
+    /// restore, move, failover or undo has replaced. As an import, it never counts as the newest
+    /// point.
     pub(super) async fn save_generation(&self) -> Result<Report, Failure> {
         let Session { name, generations, .. } = &self.info.session;
         let generation = generations.chosen.and_then(|chosen| generations.get(chosen.number));
@@ -66,6 +72,7 @@ impl Attempt {
 
         let volumes = self.remaining_volumes(generation).await?;
         let mut info = self.points.read_generation(name, number).await?;
+        // Leave out the containers that need a volume which is gone.
         info.runs.retain(|run| run.volumes().iter().all(|used| volumes.iter().any(|found| found == used)));
 
         let label = if volumes.len() < generation.volumes.len() {

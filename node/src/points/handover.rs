@@ -24,8 +24,8 @@ impl Attempt {
         Ok(opening.await?)
     }
 
-    /// The session's present record. Fails if the session was armed anew since the step began,
-    /// because a container may then have written to the volumes.
+    /// The session's present record. Fails if the lease under which its containers run has changed
+    /// since the step began, because a container may then have written to the volumes.
     pub(super) async fn reread_unless_armed(&self) -> Result<SessionInfo, Failure> {
         let info = self.reread_with_values().await?;
         let armed_at = |info: &SessionInfo| info.session.failover.as_ref().map(|failover| failover.changed);
@@ -35,7 +35,9 @@ impl Attempt {
         Ok(info)
     }
 
-    /// The runs, each with the image that an earlier point has found for it.
+    /// The session's runs (containers), for a point that cannot ask the engine for their exact
+    /// images. Each gets the image that the `earlier` point has recorded, if name and image
+    /// reference are the same.
     pub(super) async fn runs_as_in(
         &self,
         earlier: Option<&Point>,

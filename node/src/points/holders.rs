@@ -118,7 +118,8 @@ impl Points {
         is_available && self.responds(node)
     }
 
-    /// Lets nodes that stay copy the points of [`Self::only_on`]. Does not wait for the copies.
+    /// Asks nodes that stay in the fleet to copy the points that only `leaver` has. Does not wait
+    /// for the copies.
     pub(crate) async fn hand_over(self: &Arc<Self>, leaver: NodeId) -> Result<(), Failure> {
         for info in self.router.all_sessions(Some(leaver)).await? {
             let name = &info.session.name;
@@ -135,8 +136,8 @@ impl Points {
         Ok(())
     }
 
-    /// Who should copy which points that only `leaver` has: a node that has begun to, or else the
-    /// best holder. The session's own home is better than none.
+    /// The points that only `leaver` has, by the node that should copy them: one that has begun to,
+    /// or else the best candidate. The session's own host comes last, but is better than none.
     fn heirs<'a>(&self, session: &'a Session, leaver: NodeId) -> BTreeMap<NodeId, Vec<&'a Point>> {
         let mut candidates = self.holder_candidates(&session.name, session.home, &[]);
         candidates.extend(session.home);
@@ -200,6 +201,7 @@ impl Uploader {
                 continue;
             }
 
+            // The space that the earlier point takes there counts as available.
             let held_bytes = match base {
                 Some(base) if base.holder(node).is_some() => base.bytes,
                 _ => 0,
@@ -282,7 +284,8 @@ impl Uploader {
             if self.holders.is_empty() && !self.add_holder().await {
                 return Err(self.no_holder());
             }
-            // The pack is only in memory, so a later holder could copy it from nowhere.
+            // No holder has taken the pack, so send it again. It is only in memory, and a later
+            // holder could copy it from nowhere.
             if !is_stored {
                 self.sending.push_back(self.start(pack));
             }
@@ -306,8 +309,9 @@ impl Uploader {
         }
     }
 
-    /// Returns the holders that have all these packs durably: one at least. `on_copied` gets the
-    /// bytes that a holder has copied, and that it has to.
+    /// Lets the chosen nodes copy those of the `packs` that they lack, and replaces nodes that
+    /// fail. Returns the nodes that have all packs durably: one at least. `on_copied` gets the
+    /// bytes that the present node has copied, and its total.
     pub(super) async fn complete(
         mut self,
         packs: &[PackInfo],
@@ -336,6 +340,7 @@ impl Uploader {
         packs: &[PackInfo],
         on_copied: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), Failure> {
+        // Planted bug: a holder counts as complete although it may lack packs.
         longshore_core::mutant!("commit-before-holders-have-it" => return Ok(()));
         if self.rereads {
             // A pack that fails this check counts as missing below.

@@ -56,13 +56,15 @@ struct HeldPoint<'a> {
 }
 
 impl Points {
-    /// Whether a holder has to read a point.
+    /// Whether a holder has to check its copy of a point: the copy is incomplete, a user has asked
+    /// for a check, or the routine check is due.
     pub(super) fn is_due(&self, holder: &Holder, now: LogTime) -> bool {
         holder.state != HolderState::Complete
             || now.0 >= holder.checked.0 + self.timings.check_every.as_millis() as u64
     }
 
-    /// Does [`Duty::Keep`](super::Duty::Keep) for a session.
+    /// Checks and repairs this node's copies of a session's points where that is due. Then removes
+    /// the session's expired volumes on this node. This is [`Duty::Keep`](super::Duty::Keep).
     pub(super) async fn keep(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
         let Some(info) = self.session(name).await? else { return Ok(()) };
         let mut pass = Pass {
@@ -123,8 +125,9 @@ impl Points {
         self.change(name, SessionChange::Points { points: vec![point.id], change }).await.map(drop)
     }
 
-    /// Reads the packs of a point, and replaces bad ones from the other holders. Returns the
-    /// result for the record. `None`: a routine check has used up its time, and goes on later.
+    /// Reads this node's packs of a point, and replaces bad ones from the other nodes that hold it.
+    /// Returns the result for the session's record. `None`: a routine check has used up its time,
+    /// and goes on later.
     async fn check(self: &Arc<Self>, held: HeldPoint<'_>, pass: &mut Pass) -> Option<PointChange> {
         let HeldPoint { point, holder } = held;
         let me = self.core.me;
@@ -137,6 +140,7 @@ impl Points {
         let other_holders: Vec<NodeId> =
             point.holders.iter().map(|other| other.node).filter(|node| *node != me).collect();
 
+        // The root lists the other packs. If it cannot be read, it is the only one to check.
         let mut packs = vec![root_of(point)];
         let mut worst = None;
         match self.source(point).await {
@@ -153,7 +157,9 @@ impl Points {
             if is_routine && Instant::now() > pass.slice_ends {
                 return None;
             }
-            if !pass.defects.contains_key(&pack.digest) && !self.is_intact(pack, is_routine).await {
+            // Points share packs, so this pass may have failed to repair this one already.
+            let is_known_defect = pass.defects.contains_key(&pack.digest);
+            if !is_known_defect && !self.is_intact(pack, is_routine).await {
                 match self.copy(pack, &other_holders).await {
                     Ok(()) => repaired += 1,
                     Err(not_copied) => {
@@ -180,7 +186,8 @@ impl Points {
         self.has_intact(pack).await.unwrap_or(false)
     }
 
-    /// Removes the expired volumes that switches have left on this node.
+    /// Removes the expired volumes that restores, moves, failovers and undos have left on this
+    /// node.
     ///
     /// That cannot race with an undo: none begins once its volumes have expired, and none is under
     /// way without a job.
@@ -188,7 +195,8 @@ impl Points {
         let session = &info.session;
         let me = self.core.me;
 
-        // A volume that has expired while this node was away stays for a grace period.
+        // A volume that has expired since this node started goes at once. One that expired while
+        // the node was away stays until the node has been up for a grace period.
         let up_ms = self.core.started.elapsed().as_millis() as u64;
         let is_grace_over = up_ms >= self.timings.grace.as_millis() as u64;
         let is_over = |until: LogTime| {
@@ -218,7 +226,8 @@ impl Points {
         Ok(())
     }
 
-    /// Returns whether the session is done with the volume.
+    /// Removes an expired volume. Returns whether the session can forget it: it is removed, or has
+    /// been in use for so long that it counts as a user's.
     async fn remove_volume(&self, info: &SessionInfo, old: &Retained) -> Result<bool, Failure> {
         let host = self.volume_host()?;
         match host.remove(&old.volume).await {

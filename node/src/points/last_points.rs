@@ -62,7 +62,9 @@ pub(super) fn missing_cache_gap(session: &Session) -> Option<Gap> {
     })
 }
 
-/// What the newest point of a session lacks.
+/// Warnings about data that the newest point lacks: a missing cache, files that a `tar` hook has
+/// left out, and each older point that the fleet has pinned because it may be the last with some
+/// data.
 pub(crate) fn lacking_data(session: &Session) -> Vec<Gap> {
     let name = &session.name;
     let gap = |what: String, hint: String| Gap { session: name.to_string(), what, hint, is_failure: false };
@@ -70,6 +72,7 @@ pub(crate) fn lacking_data(session: &Session) -> Vec<Gap> {
     if let Some(missing_cache) = missing_cache_gap(session) {
         gaps.push(missing_cache);
     } else if let Some(omitted) = &*session.backup.omitted {
+        // No cache is missing, so all omissions are those of `tar` hooks.
         let hint = "add them to the tar; a folder that needs no backup may be empty there";
         gaps.push(gap(format!("{name}: {omitted}"), hint.to_owned()));
     }
@@ -106,8 +109,9 @@ impl Points {
         Ok(())
     }
 
-    /// Pins the previous point for each volume that is far smaller in the `new` one. It compares
-    /// each volume on its own, since a large one would hide the loss of a small one.
+    /// The changes that pin the previous point, one for each volume that is far smaller in the
+    /// `new` point. It compares each volume on its own, since a large one would hide the loss of a
+    /// small one.
     async fn shrinkages(self: &Arc<Self>, session: &Session, new: &Root) -> Vec<BackupChange> {
         let Some(previous) = session.newest() else { return Vec::new() };
         // Lost holders must not prevent a new point. The log still compares the totals.

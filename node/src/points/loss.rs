@@ -43,6 +43,8 @@ impl Points {
         *self.sightings.lock() = sightings;
     }
 
+    /// When this node first saw the session's newest point: as noted `before`, or else now. `None`:
+    /// the session has no automatic failover, or no point.
     fn sighting_of(&self, session: &Session, before: &Sightings) -> Option<Sighting> {
         session.failover.as_ref()?;
         let point = session.newest()?;
@@ -55,8 +57,8 @@ impl Points {
         })
     }
 
-    /// The age of a point by the wall clocks. It matters because a replica that was cut off sees
-    /// a point late.
+    /// The age of a point by the wall clocks, or 0 if they cannot be trusted. It matters because a
+    /// replica that was cut off sees a point late.
     fn age_at_first_sight(&self, session: &Session, point: &Point) -> u64 {
         let age_ms = self.wall_age_ms(session, point.unix_ms);
         // If the skew of the home's clock is unknown, a small age may be nothing but that skew.
@@ -75,7 +77,8 @@ impl Points {
     ) -> LogTime {
         let sighting = self.sightings.lock().get(&session.name).copied();
         let age_ms = match sighting {
-            // A saved generation has the writes up to its failover, whenever it was made.
+            // Such a point, like one that a user makes of replaced volumes, does not show the
+            // session as of its own time. So its age says nothing about how far log time lags.
             _ if !point.reason.is_own() => 0,
             Some(seen) if seen.point == point.id => {
                 seen.age_ms + seen.first_seen.elapsed().as_millis() as u64

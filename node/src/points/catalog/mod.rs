@@ -119,7 +119,7 @@ impl Catalog {
 }
 
 impl CatalogCopy {
-    /// Its entry, with the pending point.
+    /// Its entry, with the pending point added to the session's points.
     fn whole(&self) -> CatalogEntry {
         let mut entry = self.entry.clone();
         if let Some(pending) = &self.pending {
@@ -150,7 +150,8 @@ impl Points {
         self.core.group.with_state(|state| state.recovery.generation)
     }
 
-    /// Applies a change to the catalog. `generation`: the recoveries that the sender knows of.
+    /// Applies a change from another node, or from this one, to this node's copies of applications'
+    /// records. `generation` is the number of the fleet's recoveries that the sender knows of.
     pub(super) async fn take_news(
         self: &Arc<Self>,
         generation: u64,
@@ -166,11 +167,13 @@ impl Points {
             CatalogNews::Entry(entry) => {
                 let name = entry.session.name.clone();
                 let copy = match self.catalog.get(&name) {
+                    // A higher `age` is a later state of the group, so this news is stale.
                     Some(known) if known.entry.age > entry.age => return Ok(()),
                     Some(known) => known.with(entry),
                     None => CatalogCopy::new(self.core.me, generation, entry),
                 };
                 self.catalog.set(&name, Some(copy)).await?;
+                // Fetch the images and files of the newest point in the background.
                 self.look(name, Duty::Supply);
                 Ok(())
             }
@@ -190,7 +193,8 @@ impl Points {
         }
     }
 
-    /// Removes the copies of a group that its leader has not listed in `names`, as of `age`.
+    /// Removes this node's copies of a group's applications, except those in `names`. The leader
+    /// made that list at `age`, a position in the group's history, so later copies stay too.
     async fn remove_copies_except(
         &self,
         names: &BTreeSet<SessionId>,

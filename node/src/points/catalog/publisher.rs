@@ -42,7 +42,7 @@ enum Delivery {
 
 /// What the shares of a group follow from.
 #[derive(Clone, Copy, PartialEq)]
-struct Basis {
+struct ShareInputs {
     version: WorkVersion,
     members: usize,
 }
@@ -50,7 +50,7 @@ struct Basis {
 /// One for each group that this node leads, for as long as it does.
 #[derive(Default)]
 struct LedGroup {
-    basis: Option<Basis>,
+    inputs: Option<ShareInputs>,
     age: GroupAge,
     shares: BTreeMap<NodeId, Share>,
     /// Counts how often the shares were read from the group's state.
@@ -68,7 +68,8 @@ pub(crate) struct CatalogPublisher {
 }
 
 impl LedGroup {
-    /// Works out each node's share from the group's state.
+    /// Works out each node's share: the entries of the group's applications of which that node
+    /// should have a copy.
     fn read(&mut self, state: &PartitionState, members: &[NodeId]) {
         self.age = state.age();
         self.shares.clear();
@@ -76,8 +77,11 @@ impl LedGroup {
 
         for name in state.applications() {
             let entry = state.catalog_entry(name);
+            // In a small fleet, the loss of one host can empty a group, so all nodes get every
+            // entry.
             let nodes =
                 if members.len() <= SMALL_FLEET { members.iter().copied().collect() } else { entry.nodes() };
+            // The hash leaves out the entry's age, which changes with every command of the group.
             let bytes = codec::encode(&(&entry.session, &entry.project, &entry.runs)).unwrap_or_default();
             let hashed = HashedEntry { hash: blake3::hash(&bytes), entry: Arc::new(entry.shortened()) };
             for node in nodes {
@@ -87,7 +91,8 @@ impl LedGroup {
         self.was_used |= !self.shares.is_empty() || state.projects().was_used();
     }
 
-    /// The messages that bring a node from what it has `confirmed`, if that is known, to its share.
+    /// The messages that bring a node's copies up to date with `share`, the entries that it should
+    /// have. `confirmed` has the hashes of the entries that it has. `None`: those are unknown.
     fn news(&self, group: GroupId, share: &Share, confirmed: Option<&Hashes>) -> Vec<CatalogNews> {
         let mut news = Vec::new();
         for (name, HashedEntry { hash, entry }) in share {
@@ -112,7 +117,8 @@ impl CatalogPublisher {
         Self { points, replicas, led: BTreeMap::new() }
     }
 
-    /// Never returns.
+    /// At each interval, sends all members the catalog entries that they lack, for each group that
+    /// this node leads. Never returns.
     pub(crate) async fn run(mut self) {
         loop {
             Runtime::sleep(PASS_INTERVAL).await;
@@ -127,14 +133,15 @@ impl CatalogPublisher {
                 core.group.with_state(|state| state.membership.members().map(|member| member.id).collect());
             for (group, replica) in led {
                 let known = self.led.entry(group).or_default();
-                let basis = Basis {
+                let inputs = ShareInputs {
                     version: replica.with_state(PartitionState::work_version),
                     members: members.len(),
                 };
-                if known.basis != Some(basis) {
-                    known.basis = Some(basis);
+                if known.inputs != Some(inputs) {
+                    known.inputs = Some(inputs);
                     replica.with_state(|state| known.read(state, &members));
                 }
+                // If the group has never had an application, no node has a copy to get or remove.
                 if known.was_used {
                     for node in &members {
                         publish(&self.points, group, known, *node);
@@ -145,8 +152,8 @@ impl CatalogPublisher {
     }
 }
 
-/// Begins to send a node what it lacks of its share, and returns at once. A node that does not
-/// answer gets everything again when it returns.
+/// Begins to send a node what it lacks of its share, the entries that it should have, and returns
+/// at once. A node that does not answer gets everything again when it returns.
 fn publish(points: &Arc<Points>, group: GroupId, led: &LedGroup, node: NodeId) {
     let mut deliveries = led.deliveries.lock();
     if matches!(deliveries.get(&node), Some(Delivery::Sending)) {
@@ -160,6 +167,7 @@ fn publish(points: &Arc<Points>, group: GroupId, led: &LedGroup, node: NodeId) {
     let no_share = Share::new();
     let share = led.shares.get(&node).unwrap_or(&no_share);
     if let Some(Delivery::Confirmed { hashes, reading }) = deliveries.get_mut(&node) {
+        // The hashes need comparing only if the shares were worked out anew since.
         let is_up_to_date = *reading == led.reading
             || hashes.iter().eq(share.iter().map(|(name, hashed)| (name, &hashed.hash)));
         if is_up_to_date {

@@ -39,7 +39,8 @@ impl Points {
         self.generation() >= generation && !self.has_unoffered_copies(generation)
     }
 
-    /// Whether all members that answer have offered their copies since that recovery.
+    /// Whether all members that answer have offered their catalog copies to the groups, since the
+    /// fleet's recovery with the number `generation`. Until then, a group may lack applications.
     pub(crate) async fn have_all_offered(self: &Arc<Self>, generation: u64) -> bool {
         let is_known = self.offered.load(Ordering::Relaxed) >= generation;
         if is_known || !self.router.knows(FormatLevel::V0_16) {
@@ -56,11 +57,13 @@ impl Points {
         true
     }
 
-    /// Offers the copies after each recovery, until all groups have got them. Never returns.
+    /// After each recovery of the fleet, offers this node's catalog copies to their groups, which
+    /// may have lost them. Retries until all are offered. Never returns.
     pub(crate) async fn revive(self: Arc<Self>) {
         self.catalog.until_settled().await;
         loop {
             let seen = self.core.group.version();
+            // The number of recoveries so far. A copy with a lower one has not been offered yet.
             let generation = self.generation();
             for copy in self.catalog.all().iter().filter(|copy| copy.generation < generation) {
                 if let Err(failure) = self.offer(copy, generation).await {
@@ -76,17 +79,20 @@ impl Points {
         }
     }
 
-    /// Offers one copy to its group, and then marks it as offered in this `generation`.
+    /// Offers one copy to its group, which takes what it has lost. Then marks the copy as offered
+    /// after the recovery with the number `generation`.
     async fn offer(&self, copy: &CatalogCopy, generation: u64) -> Result<(), Failure> {
         let mut copy = CatalogCopy { generation, ..copy.clone() };
 
-        // If the job of the pending point has failed, the collector has deleted its packs since.
+        // The pending point is one that the group had not listed yet. If its job has failed, the
+        // collector has deleted its packs since.
         let store = Arc::clone(&self.store);
         let pending_root = copy.pending.iter().map(root_of).collect();
         let is_deleted = !blocking(move || store.missing(None, pending_root)).await?.is_empty();
         if is_deleted {
             copy.pending = None;
         }
+        // A user may have brought the copy and its packs from another node.
         copy.move_to(self.core.me);
 
         // Until the group has restarted, the offer would reach its old log.

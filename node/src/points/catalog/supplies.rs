@@ -31,8 +31,9 @@ struct ImagesOfPoint {
 }
 
 impl Points {
-    /// Fetches what the session's newest point needs, if this node holds that point. After a
-    /// failure, the next change of the session lets it try again.
+    /// Fetches the images and mounted files of the session's newest point in advance, if this node
+    /// has a complete copy of that point. After a failure, the next change of the session lets it
+    /// try again.
     pub(in crate::points) async fn supply(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
         let Some(copy) = self.catalog.get(name) else { return Ok(()) };
         let Some(point) = copy.entry.session.newest() else { return Ok(()) };
@@ -71,7 +72,8 @@ impl Points {
         }
     }
 
-    /// `by_root` keeps what was read of each point for the next call, and loses the removed points.
+    /// The images that the points on this node need. `by_root` is a cache between calls, by the
+    /// digest of each point's root. Points that were removed drop out of it.
     async fn images_of_held_points(
         self: &Arc<Self>,
         by_root: &mut BTreeMap<Digest, ImagesOfPoint>,
@@ -107,7 +109,8 @@ impl Points {
         images
     }
 
-    /// `None`: this node has no complete copy of the point, or cannot read it.
+    /// The images that a point needs. `None`: this node has no complete copy of the point, or
+    /// cannot read it.
     async fn images_of(self: &Arc<Self>, point: &Point) -> Option<ImagesOfPoint> {
         point.complete().find(|node| *node == self.core.me)?;
         let root = &self.source(point).await.ok()?.root;
@@ -116,6 +119,7 @@ impl Points {
             let (image, origin) = run.stored_image();
             Duty { kind: DutyKind::Load, image, origin, platform: run.plan.spec.container.platform() }
         });
+        // Without an origin, only a tag is known, and not which image it stood for.
         let loads = Vec::from_iter(duties.filter(|duty| duty.origin.is_some()));
 
         let services = project_in(root).ok()?.unwrap_or_default().services;

@@ -54,7 +54,8 @@ impl Plan {
 }
 
 impl Points {
-    /// Begins to copy in the background. Does nothing if the project has a copy under way.
+    /// Begins to copy a removed project's data to where Compose expects it, in the background. Does
+    /// nothing if the project has such a copy under way.
     pub(crate) fn begin_hand_back(self: &Arc<Self>, order: Order, plan: Plan) {
         let name = order.project.name.clone();
         let transfer = Arc::new(Transfer { order, progress: Progress::new(), outcome: Mutex::default() });
@@ -71,9 +72,11 @@ impl Points {
         });
     }
 
-    /// Fails if the copy has failed, or is not that of the project's present data.
+    /// How far the copy of a project's data for Compose is. Fails if the copy has failed, or is not
+    /// that of the project's present data.
     pub(crate) fn hand_back_stage(&self, order: &Order) -> Result<Stage, Failure> {
         let transfer = self.hand_backs.lock().get(&order.project.name).cloned();
+        // `began` is the time of the project's `down`. A copy after another `down` has other data.
         let transfer = transfer.filter(|transfer| transfer.order.project.began == order.project.began);
         let transfer = transfer.ok_or_else(|| Failure::transient("the copy was interrupted"))?;
 
@@ -84,8 +87,9 @@ impl Points {
         }
     }
 
-    /// Copies each parcel into a temporary volume. A complete copy of a volume then goes to its
-    /// destination. That of a folder stays, for the client to fetch.
+    /// Copies each parcel (a volume or folder for Compose) that needs it into a temporary volume. A
+    /// complete copy of a volume then goes to its destination. That of a folder stays, for the
+    /// client to fetch. Returns the plan, with the places of those folders and of replaced files.
     async fn copy_all(self: &Arc<Self>, transfer: &Arc<Transfer>, mut plan: Plan) -> Result<Plan, Failure> {
         let name = &transfer.order.project.name;
         // The keeper removes expired volumes. It may have read the session's record while the
@@ -98,6 +102,7 @@ impl Points {
 
         let host = self.volume_host()?;
         for parcel in plan.parcels.iter_mut().filter(|parcel| parcel.is_due) {
+            // An interrupted hand-back may have left this volume.
             host.remove(&parcel.temporary).await?;
             self.check_room(std::slice::from_ref(parcel)).await?;
             let copy = host.create(&parcel.temporary, name.as_str()).await?;
@@ -151,12 +156,14 @@ impl Points {
         fill_volume(&source, &transfer.progress, fill).await
     }
 
-    /// Gives a destination the files of its complete copy. Returns the volume with its former ones.
+    /// Swaps a parcel's complete temporary copy into its destination volume. If the destination had
+    /// files, they move to a new volume, whose name is returned.
     async fn put_in_place(&self, order: &Order, parcel: &Parcel) -> Result<Option<String>, Failure> {
         let host = self.volume_host()?;
         let name = &order.project.name;
         let destination = &parcel.destination;
         self.check_still_down(name, order.project.began).await?;
+        // Create the volume with Compose's labels if a service declares it, or else without them.
         self.lifecycle.hosting.create_for_compose(destination, &order.project.last_services()).await?;
         match host.create(destination, name.as_str()).await {
             Ok(_) | Err(VolumeError::Exists(_)) => {}
@@ -177,8 +184,10 @@ impl Points {
         Ok(set_aside)
     }
 
-    /// Lets a later deploy find what Compose uses. `folders`: the client's copies, by their paths
-    /// in the compose file. Returns what the log must have then.
+    /// The last step of handing a project back to Compose: notes which folders and anonymous
+    /// volumes Compose uses, so that a later deploy finds them. `folders` has the absolute paths of
+    /// the client's copies, by their paths in the compose file. Returns the change for the
+    /// session's record.
     pub(crate) async fn finish_hand_back(
         &self,
         name: &SessionId,
@@ -199,6 +208,8 @@ impl Points {
                     let path = folders.get(written).filter(|path| path.starts_with('/'));
                     let path =
                         path.ok_or_else(|| Failure::lasting(format!("{written} has no absolute path")))?;
+                    // A folder from another node had a temporary copy, which the client has
+                    // fetched. `use_in_place` needs that name to be free.
                     if *node != me {
                         host.remove(&parcel.temporary).await?;
                     }

@@ -61,19 +61,22 @@ impl Parcel {
 }
 
 impl Order {
-    /// The wall clock when the project last had the files of an item's destination. Files that
-    /// were written there later are unknown to it, and a hand-back would set them aside.
+    /// The wall clock when the project last had the files of an item's destination, the place where
+    /// Compose expects the item. Files that were written there later are unknown to the project,
+    /// and a hand-back would set them aside.
     fn left_ms(&self, item: &DataItem, me: NodeId) -> u64 {
         let Self { project, session, .. } = self;
         if let Some((_, path)) = volume_folder(&item.given) {
             let began_in_place = project.stores.began_in_place.contains(path);
             return match session.folders.get(&item.given) {
+                // The project used the user's own folder at first, and later a copy of it.
                 Some(detached) if began_in_place => detached.news_after_ms(self.origin),
                 _ => project.last_deploy_ms(),
             };
         }
 
-        // The destination may be a volume that the project used until a switch replaced it.
+        // The destination may be a volume that the project used until a switch (a restore, move,
+        // failover or undo) replaced it. Otherwise the last switch or deploy counts.
         let generations = &session.generations;
         let with_destination =
             generations.retained.iter().filter(|generation| generation.has(me, &item.given));
@@ -82,6 +85,8 @@ impl Order {
         replaced_ms.unwrap_or(switched_ms.max(project.last_deploy_ms()))
     }
 
+    /// Names the destination and the temporary copy of an item. `check_parcel` later fills in its
+    /// size, and whether it needs a copy.
     fn parcel(&self, item: DataItem, me: NodeId) -> Parcel {
         let temporary = format!("{}.hand-back-{}", item.given, self.project.began.0);
         let destination = match item.kind {
@@ -159,7 +164,8 @@ impl Points {
         blocking(move || Summary::of(&*files)).await.map(Some)
     }
 
-    /// Sorts the project's data into what comes along and what stays. Changes nothing.
+    /// Plans handing a removed project back to Compose on this host: sorts its data into what comes
+    /// along and what stays. Changes nothing.
     pub(crate) async fn plan_hand_back(self: &Arc<Self>, order: &Order) -> Result<Plan, Failure> {
         let Order { project, session, force, .. } = order;
         let me = self.core.me;
@@ -172,10 +178,11 @@ impl Points {
             if is_here && item.kind == DataKind::HostPath {
                 continue;
             }
+            // If the record has lost the services, any item may be in use.
             let is_needed = item.is_used || !knows_services;
             let stays = format!("{item} stays on {}", self.name(item.node));
 
-            let why = if let Some(why) = why_it_stays(&item, is_here, knows_services) {
+            let why_it_is_left = if let Some(why) = why_it_stays(&item, is_here, knows_services) {
                 why
             } else if let Some(parcel) = Box::pin(self.check_parcel(order, order.parcel(item, me))).await? {
                 plan.objections.extend(self.newer_files(order, &parcel).await?);
@@ -185,9 +192,9 @@ impl Points {
                 "it no longer exists there"
             };
             if is_needed && !force {
-                plan.objections.push(format!("{stays}, since {why}"));
+                plan.objections.push(format!("{stays}, since {why_it_is_left}"));
             }
-            plan.left_behind.push(format!("{stays}: {why}"));
+            plan.left_behind.push(format!("{stays}: {why_it_is_left}"));
         }
 
         self.check_containers_of_compose(project, &plan.parcels).await?;
@@ -221,6 +228,7 @@ impl Points {
         others.retain(|other| other.project.name != project.name);
         for Parcel { destination, .. } in parcels.iter().filter(|parcel| parcel.is_due && !parcel.is_folder())
         {
+            // A project's `data` tells, by this key, which node has each of its volumes.
             let pin = Pin::of_volume(destination);
             if let Some(other) =
                 others.iter().find(|other| other.project.data.get(&pin) == Some(&self.core.me))
@@ -246,7 +254,8 @@ impl Points {
         }
     }
 
-    /// Fills in a parcel's size, and whether this node must copy it. `None`: its volume is missing.
+    /// Fills in a parcel's size, and whether this node must copy it (`is_due`). `None`: its volume
+    /// is missing.
     async fn check_parcel(
         self: &Arc<Self>,
         order: &Order,
@@ -256,6 +265,7 @@ impl Points {
         let DataItem { node, on_engine, .. } = parcel.item.clone();
         let is_here = node == self.core.me;
         if is_here && !parcel.is_folder() && on_engine == parcel.destination {
+            // The volume is already where Compose expects it.
             return Ok(Some(parcel));
         }
         if is_here && parcel.is_folder() {
@@ -273,12 +283,13 @@ impl Points {
 
         let present = self.summary_of(&parcel.destination).await?;
         parcel.is_due = present.is_none_or(|present| present.digest != summary.digest);
+        // Planted bug: an existing destination keeps its outdated files.
         longshore_core::mutant!("hand-back-stale-volumes" => parcel.is_due = present.is_none());
         Ok(Some(parcel))
     }
 
-    /// A sentence about the files of a destination that the project lacks. The client looks into
-    /// folders.
+    /// An objection, if the destination volume has files that were written after the project left
+    /// it. Folders are skipped, because the client checks those.
     async fn newer_files(&self, order: &Order, parcel: &Parcel) -> Result<Option<String>, Failure> {
         if order.force || !parcel.is_due || parcel.is_folder() {
             return Ok(None);
@@ -303,6 +314,7 @@ impl Points {
         let folder_bytes: u64 =
             due().filter(|parcel| parcel.is_folder()).map(|parcel| parcel.summary.bytes).sum();
 
+        // Volumes go to Docker's disk. Folders go to the node's data folder, where the packs are.
         let free_for_volumes = self.volume_host()?.free_bytes().await?;
         let store = Arc::clone(&self.store);
         let free_for_folders = blocking(move || store.room()).await?;
