@@ -21,8 +21,9 @@ const REMOVED_WITHIN: Duration = Duration::from_secs(45);
 const REMOVAL_POLL: Duration = Duration::from_millis(250);
 
 impl Attempt {
-    /// Creates those of the `staged` volumes that can keep their names. `staged` and the result
-    /// map the names that users gave the volumes to their names on the engine.
+    /// Creates the volumes with an explicit `name:` under that very name, where it is free on this
+    /// host. `staged` has the new volumes of the data job: their names on the engine, by the names
+    /// that users gave them. Returns that map, updated.
     pub(super) async fn keep_names(
         &self,
         source: &Source,
@@ -37,8 +38,8 @@ impl Attempt {
             return Ok(staged);
         }
 
-        // The volume comes before its record, since the volumes of a failed job are deleted, and
-        // one with this name may be somebody else's.
+        // Create each volume before the log records it. The recorded volumes of a failed data job
+        // are deleted, and a volume with this name may be somebody else's.
         let host = points.volume_host()?;
         let mut created = Vec::new();
         for name in self.without_retained(names).await? {
@@ -56,8 +57,9 @@ impl Attempt {
         }
     }
 
-    /// Like [`Self::keep_names`] for `warm` volumes, whose files go to those that keep their names.
-    /// `trees` loses each volume that is still empty afterwards.
+    /// Like [`Self::keep_names`] for the `warm` volumes of a standby, which have files already. The
+    /// files move into each volume that is created under its explicit name. If they cannot, that
+    /// volume's list of files is removed from `trees`, so that it is filled from scratch.
     pub(super) async fn keep_names_of_warm(
         &self,
         source: &Source,
@@ -67,6 +69,7 @@ impl Attempt {
         let host = self.points.volume_host()?;
         let staged = self.keep_names(source, warm.clone()).await?;
         for (name, volume) in &warm {
+            // `keep_names` changes only the entries of the volumes that it has created.
             let keeps_its_name = staged.get(name) != Some(volume);
             if !keeps_its_name {
                 continue;
@@ -80,10 +83,11 @@ impl Attempt {
         Ok(staged)
     }
 
-    /// Leaves out the names under which the session retains a volume on this node.
+    /// Returns `names` without those under which the session retains a replaced volume on this
+    /// node.
     ///
-    /// It first waits for the removal of expired volumes. Only the keeper removes them, so that no
-    /// late removal hits a new volume.
+    /// If such a volume has expired, it first waits a while for its removal. Only the keeper (this
+    /// node's cleanup task) removes volumes, so that no late removal hits a new volume.
     async fn without_retained(&self, mut names: BTreeSet<String>) -> Result<BTreeSet<String>, Failure> {
         let me = self.points.core.me;
         let began = Instant::now();

@@ -32,10 +32,11 @@ impl SavedRun {
         Self { plan, image_content: None.into(), image_id: None, digest: None }
     }
 
-    /// The name under which the fleet stores the image that its container had.
+    /// The name under which the fleet stores the image that the run's container had, and where the
+    /// image is from. `None`: only its tag is known.
     pub(super) fn stored_image(&self) -> (ImageReference, Option<ImageOrigin>) {
         let (image, origin) = self.plan.spec.container.stored_image();
-        // The tag may stand for another image by now, so the digest is better.
+        // Without an origin, `image` is a plain tag, which may stand for another image by now.
         if origin.is_none()
             && let Some(digest) = self.digest.as_ref().or(self.image_id.as_ref())
             && let Ok(exact) = image.with_digest(digest)
@@ -78,7 +79,8 @@ fn newer_version<E>(_: E) -> Failure {
 }
 
 impl Application {
-    /// `None`: the point is from before release 0.21.0.
+    /// Decodes what follows the [`Payload`] in a point's root. `None`: nothing does, since the
+    /// point is from before release 0.21.0.
     pub(super) fn of(root: &Root) -> Result<Option<Self>, Failure> {
         let (_, payload_len) =
             codec::decode_first::<Payload>(&root.payload, codec::ENCODED_BYTES_MAX).map_err(newer_version)?;
@@ -97,7 +99,8 @@ impl Payload {
             .map_err(newer_version)
     }
 
-    /// What a restore would discard besides the content of volumes, in words.
+    /// What a restore of this point would undo besides the content of volumes, in words: the
+    /// changes to the session's key-value state, added containers, and changed images.
     pub(super) fn discards(&self, present: &SessionInfo) -> Vec<String> {
         let mut discards = Vec::new();
 

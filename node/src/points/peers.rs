@@ -77,7 +77,8 @@ pub(super) struct NotCopied {
 }
 
 impl Points {
-    /// Asks any node, also this one. Failures begin with its name.
+    /// Sends a call to a node, which may be this one, and decodes the reply. The text of a failure
+    /// begins with the node's name.
     pub(super) async fn ask<T: Decode<()>>(self: &Arc<Self>, node: NodeId, call: Call) -> Result<T, Failure> {
         let reply = if node == self.core.me {
             Ok(Arc::clone(self).answer_here(call).await)
@@ -92,7 +93,8 @@ impl Points {
         result.map_err(|failure| failure.at(&self.name(node)))
     }
 
-    /// Time limits can be minutes, so it also gives up as soon as the node counts as dead.
+    /// Sends a call to another node. Time limits can be minutes, so it also gives up as soon as the
+    /// node counts as dead.
     async fn ask_peer(&self, node: NodeId, call: &Call) -> Result<Bytes, String> {
         let has_died = async {
             while self.responds(node) {
@@ -101,7 +103,8 @@ impl Points {
         };
         let request = async {
             let message = wire::encode(call);
-            // A user's command fails without this answer. A job repeats its own steps.
+            // A user's command would fail without an answer to one of these calls, so they are
+            // repeated. A data job repeats its own steps.
             if matches!(call, Call::Validate(_) | Call::Summarize { .. } | Call::Delete(_)) {
                 wire::send_until_answered(&self.transport, node, call.lane(), message, call.timeout()).await
             } else {
@@ -169,16 +172,18 @@ impl Points {
         self.ask(node, Call::Catalog { generation: self.generation(), news }).await
     }
 
-    /// Whether a node has offered its whole catalog to the groups since this recovery.
+    /// Whether a node has offered its whole catalog (its copies of the sessions' records) to the
+    /// groups since the fleet's recovery with this number.
     pub(super) async fn has_offered_at(
         self: &Arc<Self>,
         node: NodeId,
-        generation: u64,
+        recovery: u64,
     ) -> Result<bool, Failure> {
-        self.ask(node, Call::HasOffered(generation)).await
+        self.ask(node, Call::HasOffered(recovery)).await
     }
 
-    /// Boxed, because some answers ask further nodes.
+    /// Carries out a call on this node, and returns the encoded reply. The future is boxed, because
+    /// some answers ask further nodes.
     fn answer_here(self: Arc<Self>, call: Call) -> crate::docker::BoxFuture<'static, Bytes> {
         Box::pin(async move {
             let store = Arc::clone(&self.store);
@@ -221,7 +226,8 @@ impl Points {
         })
     }
 
-    /// This node keeps the pack until `job` has ended.
+    /// Copies a pack from one of the nodes `from`, unless this node has it. Either way, this node
+    /// keeps the pack until the data job has ended.
     async fn copy_if_missing(
         self: &Arc<Self>,
         job: JobId,
@@ -278,7 +284,8 @@ impl Points {
         }
     }
 
-    /// Ranges of a pack, unchecked. `None`: the node does not have it.
+    /// Reads ranges of a pack from a node, without checking them. `None`: the node does not have
+    /// the pack.
     pub(super) async fn read_at(
         self: &Arc<Self>,
         node: NodeId,
@@ -299,7 +306,8 @@ impl Points {
         }
     }
 
-    /// A whole pack in pieces, unchecked. `None`: the node does not have it.
+    /// Reads a whole pack from a node in pieces, without checking its digest. `None`: the node does
+    /// not have the pack.
     pub(super) async fn pieces_at(
         self: &Arc<Self>,
         node: NodeId,

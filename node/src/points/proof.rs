@@ -28,8 +28,8 @@ impl Attempt {
         Ok(self.contents(&source).await?.excuses)
     }
 
-    /// Records whether the excused `failures` make the test inconclusive. Call it before a test
-    /// ends without an error.
+    /// Records whether a test is inconclusive: a service that was allowed to fail has failed, so
+    /// its data is unproved. Call it before a test ends without an error.
     pub(super) async fn note_excused(&self, failures: &Failures, excuses: &Excuses) -> Result<(), Failure> {
         let mut reasons = Vec::new();
         for (name, why) in failures {
@@ -44,8 +44,9 @@ impl Attempt {
 }
 
 impl Points {
-    /// Records why the last test was inconclusive, or that it was not. A fleet that cannot record
-    /// a reason yet gets it as a failure, so that nothing counts as proved.
+    /// Records `why` the last test was inconclusive. `None`: it was conclusive. While the fleet's
+    /// format has no place for a reason, this fails with the reason, so that nothing counts as
+    /// proved.
     pub(super) async fn note_inconclusive(
         self: &Arc<Self>,
         session: &Session,

@@ -113,14 +113,16 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Reads what [`Self::begin`] has listed. Returns false if the deadline came first.
+    /// Reads the files that [`Self::begin`] has listed into packs. Returns false if the deadline
+    /// came first.
     ///
-    /// In a hurry, several threads first read ranges of the large files. The scanner reads the
-    /// rest in steps.
+    /// If the pace `hurries`, several threads first read ranges of the large files. The scanner
+    /// reads the rest in steps.
     pub(super) async fn read(&mut self, pace: Pace) -> Result<bool, Failure> {
         let Pace { hurries, deadline } = pace;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let ranges_at_once = if hurries { cores.min(RANGES_MAX) } else { 1 };
+        // In a hurry, more packs may wait in memory, so that the network does not slow the reading.
         let packs_ahead = if hurries { AHEAD_AT_REST } else { AHEAD };
         let is_in_time = || deadline.is_none_or(|deadline| Instant::now() <= deadline);
 

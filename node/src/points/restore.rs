@@ -41,22 +41,25 @@ impl Attempt {
         self.points.contents(&source.root, &self.job.task, &self.info.session.name).await
     }
 
+    /// Does the step that checks whether this node can take the session, and pulls the images.
     pub(super) async fn validate(&self) -> Result<Report, Failure> {
         self.progress.begin("checking the point, and pulling its images", 0);
         let restoration = Restoration {
             session: self.info.session.name.clone(),
             task: self.job.task.clone(),
             generation: None.into(),
+            // An undo has no point.
             point: self.source_point().ok().cloned(),
         };
         self.points.validate(&restoration, MissingImages::Pull).await?;
         Ok(Report::Done)
     }
 
-    /// Writes the point into new volumes. Volumes that have a move's draft, or are warm, get only
-    /// the differences.
+    /// Writes the point into the volumes that are to replace the session's. Volumes that have an
+    /// earlier point already (a move's draft, or a warm standby's) get only the differences.
     pub(super) async fn fill(&self) -> Result<Report, Failure> {
         let host = self.points.volume_host()?;
+        // Planted bug: a move loses what was written after its draft.
         longshore_core::mutant!("move-without-the-last-changes" => if self.job.step != Step::Fill {
             return Ok(Report::Done);
         });
@@ -64,15 +67,19 @@ impl Attempt {
         let contents = self.contents(&source).await?;
         let mut staged = self.stage_volumes(&source, &contents).await?;
         let are_new = staged.present.is_none();
+        // Planted bug: warm volumes stay at an older point.
         longshore_core::mutant!("skip-the-warm-difference" => if self.job.step == Step::Fill && !are_new {
             return Ok(Report::Done);
         });
 
         for (name, wanted) in source.data_trees().await? {
+            // `given` is the name by which the restored runs know the volume. A volume without one
+            // is not restored.
             let Some(given) = contents.volumes.get(&name) else { continue };
             let volume = staged.names.get(given).ok_or(SessionError::Changed)?;
-            // A volume that has kept the name that its user gave it exists already.
-            let files = if are_new && volume != given {
+            // `keep_names` has created the volumes that have their given name on the engine too.
+            let must_create = are_new && volume != given;
+            let files = if must_create {
                 host.create(volume, self.info.session.name.as_str()).await?
             } else {
                 host.open(volume).await?
@@ -96,11 +103,13 @@ impl Attempt {
         Ok(Report::Done)
     }
 
-    /// Chooses the volumes to fill: those with the job's draft, this node's warm ones, or new ones.
+    /// Chooses the volumes to fill: those into which a move has written its draft (the point taken
+    /// while the containers ran), this node's warm standby volumes, or new ones.
     async fn stage_volumes(&self, source: &Source, contents: &Contents) -> Result<StagedVolumes, Failure> {
         if self.job.step != Step::Fill
             && let Some(draft) = &self.job.draft
         {
+            // The step is `CatchUp`: `Fill` has written the draft into these volumes.
             let trees = self.points.source(draft).await?.data_trees().await?;
             return Ok(StagedVolumes {
                 names: self.job.staged.clone(),
@@ -120,9 +129,10 @@ impl Attempt {
         Ok(StagedVolumes { names: Box::pin(self.keep_names(source, names)).await?, present: None })
     }
 
-    /// Prepares the switch, and returns the report with which the log carries it out.
+    /// Prepares the switch: the one log entry that replaces the session's volumes, runs and state.
+    /// Returns the report that becomes this entry.
     pub(super) async fn switch(&self) -> Result<Report, Failure> {
-        // The log has the runs of a retained generation itself.
+        // An undo returns to earlier volumes, whose runs the log still has. So it sends none.
         if self.job.task == Task::Undo {
             return Ok(Report::Switch(Vec::new()));
         }
@@ -149,8 +159,8 @@ impl Attempt {
         Ok(Report::Switch(plans))
     }
 
-    /// A saved run, with the image that its container had and with the new volumes.
-    /// `given_names`: as [`Contents::volumes`].
+    /// The plan that starts a saved run on the new volumes, with the image that its container had.
+    /// `given_names`: for each restored volume of the point, the name by which the run knows it.
     async fn plan_on_staged_volumes(
         &self,
         mut run: SavedRun,

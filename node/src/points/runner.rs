@@ -31,7 +31,7 @@ pub(super) enum StopFor {
 }
 
 /// Whether a job is an automatic failover that reads packs and writes volumes.
-pub(super) fn is_copying(job: &DataJob) -> bool {
+pub(super) fn is_copying_failover(job: &DataJob) -> bool {
     matches!((&job.task, job.step), (Task::AutoFailover { .. }, Step::Validate | Step::Fill))
 }
 
@@ -45,7 +45,8 @@ pub(super) struct Attempt {
 }
 
 impl Points {
-    /// Starts a task for a duty, or makes the running one repeat. So no two overlap.
+    /// Starts a background task for a duty of a session. If one is running, it repeats when it ends
+    /// instead. So no two overlap, and no reminder is lost.
     pub(super) fn look(self: &Arc<Self>, session: SessionId, duty: Duty) {
         let key = SessionDuty { session, duty };
         match self.running_duties.lock().entry(key.clone()) {
@@ -87,7 +88,8 @@ impl Points {
         }
     }
 
-    /// Works until the job has ended, or its next step belongs to another node.
+    /// Claims and does the steps of the session's data job (a backup, restore, move or failover),
+    /// until it has ended or its next step belongs to another node.
     async fn do_steps(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
         let mut has_worked = false;
         while let Some(SessionInfo { session: Session { job: Some(job), .. }, now, .. }) =
@@ -108,7 +110,7 @@ impl Points {
             // Only the work that the fleet begins by itself has a limit.
             let _slot = match job.task {
                 Task::Point { reason: PointReason::Policy, .. } => self.scheduled_slots.acquire().await.ok(),
-                _ if is_copying(&job) => self.failover_slots.acquire().await.ok(),
+                _ if is_copying_failover(&job) => self.failover_slots.acquire().await.ok(),
                 _ => None,
             };
 
@@ -137,7 +139,7 @@ impl Attempt {
 
         // The step also fails if the log refuses its report.
         let failure = match outcome {
-            Ok(report) => self.report_at_last(report).await?.err().map(Failure::from),
+            Ok(report) => self.send_final_report(report).await?.err().map(Failure::from),
             Err(failure) => Some(failure),
         };
         if let Some(failure) = failure {
@@ -146,10 +148,11 @@ impl Attempt {
             tracing::warn!(%session, task, step = ?job.step, %failure, "a step of a job has failed");
             let Failure { text: error, may_pass } = failure.at(&points.name(points.core.me));
             // The log refuses this report only if the job has gone on.
-            let _ = self.report_at_last(Report::Failed { error, may_pass }).await?;
+            let _ = self.send_final_report(Report::Failed { error, may_pass }).await?;
         }
 
-        // The home may have to start containers again, or to remove them.
+        // Wake the container reconciler on the node with the session's volumes. It may have to
+        // start containers again, or to remove them.
         if job.step != Step::Capture
             && let Some(home) = job.home
         {
@@ -158,11 +161,13 @@ impl Attempt {
         Ok(())
     }
 
-    /// Returns the report that ends the step.
+    /// Does the data job's present step, and returns the report that ends it.
     async fn work(&self) -> Result<Report, Failure> {
         match self.job.step {
             Step::Capture => self.capture().await,
+            // A move stops the containers as a part of taking its last point.
             Step::Stop if self.job.task == Task::Move => self.capture().await,
+            // These two first have to get the point that they spread to its holders.
             Step::Spread if let Task::Fetch(wanted) = &self.job.task => Box::pin(self.fetch(wanted)).await,
             Step::Spread if self.job.task == Task::Save => Box::pin(self.save_generation()).await,
             Step::Spread => self.spread(self.source_point()?).await,
@@ -185,9 +190,12 @@ impl Attempt {
         Ok(self.send(report).await??)
     }
 
-    /// Sends the report that ends the step, with retries. A report that has taken effect raises the
-    /// job's token, so its repetition is refused as outdated, which counts as success.
-    async fn report_at_last(&self, report: Report) -> Result<Result<(), SessionError>, Failure> {
+    /// Sends the report that ends the step, with retries. The outer error: the group has not
+    /// answered. The inner one: its log has refused the report.
+    ///
+    /// A report that has taken effect ends this attempt, so its repetition is refused as outdated.
+    /// That counts as success.
+    async fn send_final_report(&self, report: Report) -> Result<Result<(), SessionError>, Failure> {
         let mut attempts = 1;
         loop {
             match self.send(report.clone()).await {

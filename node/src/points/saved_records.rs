@@ -13,11 +13,12 @@ fn is_removed(project: Option<&ProjectInfo>) -> bool {
 }
 
 impl Attempt {
-    /// The project that belongs to the volumes: for a retained generation, the one that its switch
-    /// has replaced.
+    /// The project that belongs to the volumes which are being saved. If those are volumes that a
+    /// restore, move or failover has replaced, it is the project as it was before that.
     pub(super) async fn project(&self) -> Result<Option<ProjectInfo>, Failure> {
         let router = &self.points.router;
         let session = &self.info.session;
+        // `chosen` names the replaced volumes that the data job works on.
         if let Some(chosen) = session.generations.chosen {
             return Ok(router.replaced_project(&session.name, chosen.switch).await?);
         }
@@ -38,14 +39,15 @@ impl Attempt {
         let project = if is_removed(present.as_ref()) { earlier } else { present };
 
         let has_services = info.runs.iter().any(|run| run.service().is_some());
-        let is_of_a_generation = self.info.session.generations.chosen.is_some();
-        if is_removed(project.as_ref()) && has_services && !is_of_a_generation {
+        let saves_replaced_volumes = self.info.session.generations.chosen.is_some();
+        if is_removed(project.as_ref()) && has_services && !saves_replaced_volumes {
             return Err(Failure::lasting("the project was removed before its recovery point began"));
         }
         Ok(project)
     }
 
-    /// The records of the application. `earlier`: its project when the point began.
+    /// The records that a new point saves: its session, project and runs. `earlier`: the project
+    /// when the point began.
     pub(super) async fn entry(
         &self,
         info: &SessionInfo,
@@ -53,7 +55,8 @@ impl Attempt {
     ) -> Result<CatalogEntry, Failure> {
         let project = self.project_to_save(info, earlier).await?;
 
-        // The job keeps the runs with volumes as they are in `info`. The project has the others.
+        // `info` has the runs with volumes, which cannot change during the data job. The project
+        // has the others.
         let mut runs = info.runs.clone();
         if let Some(project) = &project {
             runs.extend(project.runs.iter().filter(|run| run.volumes().is_empty()).cloned());
@@ -61,6 +64,7 @@ impl Attempt {
 
         let session =
             Session { retained: Vec::new(), generations: Default::default(), ..info.session.clone() };
+        // `of_session` still needs the list of points, so that is cleared afterwards.
         let mut entry = CatalogEntry::of_session(session, (0, info.now));
         entry.session.points.clear();
         Ok(CatalogEntry { project: project.map(|info| info.project.into_inner()), runs, ..entry })

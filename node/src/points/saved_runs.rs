@@ -10,8 +10,10 @@ use super::payload::{SavedRun, plans_of};
 use super::runner::Attempt;
 
 impl Attempt {
-    /// The runs, each with the image that its container has.
+    /// The session's runs with volumes as a point saves them: each with the image that its
+    /// container has.
     pub(super) async fn saved_runs(&self, info: &SessionInfo) -> Result<Vec<SavedRun>, Failure> {
+        // The host has lost its engine, so the images are those that the newest point has noted.
         if self.is_handover() {
             return self.runs_as_in(info.session.newest(), info).await;
         }

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::Points;
 use super::calls::Duty;
 use super::defaults::awaits_deploy;
-use super::runner::is_copying;
+use super::runner::is_copying_failover;
 use crate::fleet::presence::thresholds::{DOWNTIME_ENDS_AFTER, STEP_ENDS_AFTER};
 use crate::fleet::ring::Replicas;
 
@@ -120,14 +120,16 @@ impl Scheduler {
         }
     }
 
+    /// Proposes the changes that are due for each session of one group, and sends its reminders.
     fn schedule_sessions(&self, pass: Pass<'_>) {
         let sessions = pass.state.sessions();
-        let copying = sessions.all().filter(|session| session.job.as_ref().is_some_and(is_copying)).count();
-        let mut free_failovers = pass.nodes.failovers_per_group.saturating_sub(copying);
+        let copying_failovers =
+            sessions.all().filter(|session| session.job.as_ref().is_some_and(is_copying_failover)).count();
+        let mut free_failovers = pass.nodes.failovers_per_group.saturating_sub(copying_failovers);
 
         for session in sessions.all() {
             self.points.note_faults(session, pass.state, pass.now);
-            let mut changes = Vec::from_iter(self.job_change(session, pass, &mut free_failovers));
+            let mut changes = Vec::from_iter(self.data_job_change(session, pass, &mut free_failovers));
             if pass.is_thorough {
                 self.remind_keepers(session, pass);
                 changes.extend(self.holder_changes(session, pass.nodes));
@@ -146,13 +148,14 @@ impl Scheduler {
             }
             let unrecorded = Session::named(project.name.clone());
             let mut changes = self.tend(&unrecorded, pass);
-            changes.extend(self.due_job(&unrecorded, pass));
+            changes.extend(self.due_data_job(&unrecorded, pass));
             self.propose(&project.name, changes);
         }
     }
 
-    /// The change that begins, redirects or ends the session's job. A failover comes first.
-    fn job_change(
+    /// The change that begins, redirects or ends the session's data job: a backup, restore, move or
+    /// failover. An automatic failover comes first.
+    fn data_job_change(
         &self,
         session: &Session,
         pass: Pass<'_>,
@@ -163,7 +166,7 @@ impl Scheduler {
         }
         match &session.job {
             Some(job) => self.supervise(session, job, pass),
-            None => self.save_set_aside(session, pass.now).or_else(|| self.due_job(session, pass)),
+            None => self.save_set_aside(session, pass.now).or_else(|| self.due_data_job(session, pass)),
         }
     }
 
@@ -177,8 +180,9 @@ impl Scheduler {
             || control.with_state(|state| !state.moving_drains.is_empty())
     }
 
-    /// What else is due: default backups, off-site tasks, the points of deploys, a warm standby,
-    /// and the end of an old draft.
+    /// The changes that are due besides those of [`Self::data_job_change`]: for default backups,
+    /// off-site tasks, the points of deploys and a warm standby. It also drops an old draft: the
+    /// packs that a failed point has left for the next attempt.
     fn tend(&self, session: &Session, pass: Pass<'_>) -> Vec<SessionChange> {
         let Pass { state, now, .. } = pass;
         let points = &self.points;
@@ -204,6 +208,7 @@ impl Scheduler {
         self.points.presence.silent_for(node).is_some()
     }
 
+    /// Collects what a pass needs to know of the nodes: which are members, draining or lost.
     fn look_at_nodes(&self) -> Nodes {
         let mut nodes = Nodes::default();
         self.points.core.group.with_state(|state| {
@@ -222,6 +227,7 @@ impl Scheduler {
         });
 
         for &node in &nodes.members {
+            // Given up: the ring has replaced the dead node.
             if self.is_silent(node) && self.points.router.is_given_up(node) {
                 nodes.lost.insert(node);
             }
@@ -252,8 +258,9 @@ impl Scheduler {
         });
     }
 
-    /// Reminds the home to arm or disarm the session, and returns the change that begins or ends an
-    /// automatic failover. `free_failovers`: how many more the group may begin.
+    /// Returns the change that begins or ends an automatic failover, if one is due. It also reminds
+    /// the home (the node with the volumes) to take or give up the lease that such a failover
+    /// needs. `free_failovers`: how many more the group may begin.
     fn fail_over(
         &self,
         session: &Session,
@@ -284,24 +291,29 @@ impl Scheduler {
         Some(change)
     }
 
-    /// Whether the home has to arm the session, confirm its lease, or disarm it.
+    /// Whether the session's lease for automatic failover differs from what it needs: `home` has to
+    /// take a lease, confirm or replace one that is not open, or give one up.
     fn must_cover(&self, session: &Session, runs: &[&Kept], home: NodeId, pass: Pass<'_>) -> bool {
         let points = &self.points;
         let needs_lease = points.leases.why_no_lease(session, runs, home, pass.now).is_none();
         match points.lease_of(session, home) {
-            // The home leaves an idle epoch by itself, before it starts a container.
+            // In an idle epoch no container runs. The home leaves it by itself before it starts
+            // one.
             Some((epoch, _)) if is_idle_epoch(epoch) => false,
             Some((_, state)) => state != LeaseState::Open || !needs_lease,
+            // There is no lease. Remind the home only now and then, unless a node has just
+            // returned.
             None => needs_lease && (pass.is_thorough || points.presence.since_last_return() < REARM_WITHIN),
         }
     }
 
-    /// Reminds the node that has the job's present step. If that node is gone or has been silent
-    /// for too long, the job gets another target, or else ends.
+    /// Reminds the node that has the data job's present step. If that node is gone or has been
+    /// silent for too long, returns the change that gives the data job another target, or cancels
+    /// it.
     fn supervise(&self, session: &Session, job: &DataJob, pass: Pass<'_>) -> Option<SessionChange> {
         let Pass { state, nodes, .. } = pass;
         let node = job.node();
-        // The application is down while the job holds its runs.
+        // The application is down while the data job keeps its containers stopped.
         let patience = if job.holds_runs { DOWNTIME_ENDS_AFTER } else { STEP_ENDS_AFTER };
         if nodes.members.contains(&node) && !self.points.presence.is_silent_for(node, patience) {
             self.points.remind(node, &session.name, Duty::Job);
@@ -321,7 +333,8 @@ impl Scheduler {
         })
     }
 
-    /// Makes a pinned point of writes that a failover has set aside, once their host is back.
+    /// After a failover, the old host may have writes that no point has. Once that host is back,
+    /// this returns the change that saves its replaced volumes (a generation) as a pinned point.
     fn save_set_aside(&self, session: &Session, now: LogTime) -> Option<SessionChange> {
         let is_back =
             |node| self.points.is_member(node) && self.points.presence.is_at_work_for(node, SAVE_AFTER);
@@ -356,8 +369,9 @@ impl Scheduler {
         now.0 >= last.began.0 + pause_ms || self.points.is_overdue(session, policy.every_ms, now)
     }
 
-    /// For a session without a job: its expiry, a move from a draining home, or a scheduled point.
-    fn due_job(&self, session: &Session, pass: Pass<'_>) -> Option<SessionChange> {
+    /// What is due for a session without a data job: its expiry, a move from a draining host, or a
+    /// point. `None`: nothing is, or it has to wait.
+    fn due_data_job(&self, session: &Session, pass: Pass<'_>) -> Option<SessionChange> {
         let Pass { state, nodes, now, .. } = pass;
         if session.has_expired(now) && state.sessions().get(&session.name).is_some() {
             return Some(SessionChange::Expire);
@@ -368,10 +382,12 @@ impl Scheduler {
         let stateful: Vec<&Kept> = state.operations().stateful(&session.name).collect();
         let project = state.projects().get(&session.name);
 
-        // A schedule from a compose file is on record before the file's services run.
+        // A schedule from a compose file (`file_keys`) is on record before the file's services run.
+        // Its first point waits for that deploy.
         let is_first_deploy = session.points.is_empty()
             && !session.origins().file_keys.is_empty()
             && project.is_some_and(|project| awaits_deploy(project, &stateful, now));
+        // A last point is the one that a host takes after it has lost its engine.
         let needs_point =
             session.awaits_last_point() || (!is_first_deploy && self.is_point_due(session, &stateful, now));
         if !needs_point && nodes.draining.is_empty() {
@@ -408,7 +424,8 @@ impl Scheduler {
         })))
     }
 
-    /// Whether a job can begin at `home`: that node responds, and has all the runs with volumes.
+    /// Whether a data job can begin at `home`: that node responds, and each run with volumes has
+    /// one container, which is there and is not being started.
     fn can_work_at(&self, home: NodeId, session: &Session, stateful: &[&Kept], nodes: &Nodes) -> bool {
         let are_runs_settled = stateful.iter().all(|run| match &run.copies[..] {
             [copy] => copy.node == home && copy.state != CopyState::Starting,
@@ -419,7 +436,8 @@ impl Scheduler {
         is_ready && !self.is_silent(home) && nodes.members.contains(&home)
     }
 
-    /// The node to which the session should move because `home` is draining.
+    /// The node to which the session should move because `home` is draining. `None`: it stays for
+    /// now.
     fn drain_target(
         &self,
         session: &Session,
@@ -436,7 +454,8 @@ impl Scheduler {
         session.drain_target(&failover_view, stateful, pass.now)
     }
 
-    /// Reminds the nodes that have to check a point, or to remove an expired volume.
+    /// Reminds the nodes that have to check their copy of a point, or to remove a replaced volume
+    /// that has expired.
     fn remind_keepers(&self, session: &Session, pass: Pass<'_>) {
         let holders = session.points.iter().flat_map(|point| &point.holders);
         let with_checks =
@@ -451,7 +470,8 @@ impl Scheduler {
         }
     }
 
-    /// Dismisses and recruits holders. Points that need the same change share one command.
+    /// The changes that add or remove holders: the nodes that store the session's points. Points
+    /// that need the same change share one command.
     fn holder_changes(&self, session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
         let mut changes: Vec<PointsChange> = Vec::new();
         let mut candidates = None;
@@ -468,8 +488,9 @@ impl Scheduler {
             .collect()
     }
 
-    /// The next change of one point's holders. `candidates` keeps the ranking of possible holders
-    /// for the session's other points.
+    /// The next change to the nodes that store one point: dismisses a needless one, or recruits one
+    /// if there are too few. `candidates` caches the ranking of possible nodes for the session's
+    /// other points.
     fn holder_change(
         &self,
         session: &Session,
@@ -487,6 +508,7 @@ impl Scheduler {
             nodes.is_reliable(holder.node) && !is_stuck
         };
         let has_enough = point.holders.iter().filter(can_hold).count() >= HOLDERS;
+        // Lost and stuck holders stay on the list while others are recruited, so it has a limit.
         let is_list_full = point.holders.len() > HOLDERS + 1;
         let has_source = point.complete().any(|node| !self.is_silent(node));
         if has_enough || is_list_full || !has_source {
@@ -521,8 +543,9 @@ impl Scheduler {
     }
 }
 
-/// A holder that a point can do without. A lost holder stays on record until enough others have
-/// the point, since it may come back.
+/// A node to remove from those that store a point: one that has left the fleet, or, once enough
+/// reliable nodes have the point, one that is lost or still copying. Until then a lost node stays
+/// on record, since it may come back.
 fn spare_holder(point: &Point, nodes: &Nodes) -> Option<NodeId> {
     let is_safe = point.complete().filter(|node| nodes.is_reliable(*node)).count() >= HOLDERS;
     let spare = point.holders.iter().find(|holder| {
@@ -535,6 +558,7 @@ fn spare_holder(point: &Point, nodes: &Nodes) -> Option<NodeId> {
 
 /// A node that has left the fleet cannot report that it has removed its retained volumes.
 fn forget_volumes_of_former_members(session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
+    // A volume without `until` is one that the session's data job is filling.
     let gone =
         session.retained.iter().filter(|old| old.until.is_some() && !nodes.members.contains(&old.node));
     gone.map(|old| SessionChange::Forget { node: old.node, volume: old.volume.clone() }).collect()

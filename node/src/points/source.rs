@@ -43,10 +43,12 @@ fn unavailable(unanswered: Option<Failure>, what: &str) -> Failure {
 }
 
 impl Points {
-    /// Opens a point for reading: fetches its root from the first holder that has it intact.
+    /// Opens a point for reading: fetches its root (the list of its packs and volumes) from the
+    /// first node that has it intact.
     pub(super) async fn source(self: &Arc<Self>, point: &Point) -> Result<Arc<Source>, Failure> {
         let members = point.holders.iter().map(|holder| holder.node).filter(|node| self.is_member(*node));
         let mut holders: Vec<NodeId> = members.collect();
+        // This node first, then those that respond.
         holders.sort_by_key(|node| (*node != self.core.me, self.core.peer_state(*node) != PeerState::Alive));
 
         let root_info = root_of(point);
@@ -182,7 +184,8 @@ impl Source {
         Ok(self.root.data_volumes().iter().map(|volume| volume.name.clone()).zip(trees).collect())
     }
 
-    /// Joins parts of a file or of a tar, some megabytes at most. Fetches those that are chunks.
+    /// Joins parts of a file or of a tar into one buffer, some megabytes at most. A part is either
+    /// literal bytes or a chunk of the point, which is fetched.
     pub(super) async fn read_parts(&self, parts: Vec<TarPart>) -> Result<Bytes, Failure> {
         let chunks = parts.iter().filter_map(|part| match part {
             TarPart::Chunk(chunk) => Some(*chunk),
@@ -197,7 +200,7 @@ impl Source {
         Ok(bytes.collect::<Vec<_>>().concat().into())
     }
 
-    /// As [`Self::pack`], in one piece. Tries this node's disk first.
+    /// A whole pack that matches its digest: from this node's disk, or else from another holder.
     pub(super) async fn whole_pack(&self, pack: PackInfo) -> Result<Bytes, Failure> {
         let store = Arc::clone(&self.points.store);
         let read = move || {

@@ -12,8 +12,9 @@ use super::runner::Attempt;
 use super::source::root_of;
 
 impl Attempt {
-    /// Puts a new point into the catalogs of its holders. The group's leader does that too, but may
-    /// die first. Fails only if no holder has noted the point.
+    /// Tells the nodes that store a new point about it, for their catalogs: the copies of the
+    /// records beside the packs. The group's leader does that too, but may die first. Fails only if
+    /// every node fails.
     pub(super) async fn announce(&self, point: &Point) -> Result<(), Failure> {
         let session = Session { points: Vec::new(), job: None, ..self.info.session.clone() };
         let news = Box::new(CatalogNews::Point { session, point: point.clone() });
@@ -26,7 +27,8 @@ impl Attempt {
         replies.pop().unwrap_or(Ok(()))
     }
 
-    /// Gives holders the packs of an imported point, which are on this node.
+    /// Copies an imported point from this node to the nodes that are to store it, its holders.
+    /// Returns the report that lists the point in the session.
     pub(super) async fn spread(&self, point: &Point) -> Result<Report, Failure> {
         let points = &self.points;
         let source = points.source(point).await?;
@@ -34,7 +36,8 @@ impl Attempt {
 
         let candidates = points.holder_candidates(&self.info.session.name, self.job.home, &[]);
         let mut uploader = Uploader::new(points, self.job.id, candidates, vec![points.core.me]).await?;
-        // People import a point when the fleet's own copies of these very packs have rotted.
+        // Holders must read the packs that they have already: people import a point when the
+        // fleet's own copies of these very packs have rotted.
         uploader.rereads = true;
         let holders =
             self.complete_holders(uploader, source.root.packs.values().copied(), root_of(point)).await?;

@@ -54,8 +54,8 @@ pub(super) fn is_writing(user: &VolumeUser) -> bool {
     user.may_write && user.state.is_up()
 }
 
-/// Fails if a container that is no run of the session writes to its volumes. Nothing would start it
-/// again after a stop, and it would go on with the old volume after a switch.
+/// Fails if a container from outside the session writes to its volumes. Nothing would start it
+/// again after a stop, and it would go on with the old volume after a restore or a move.
 pub(super) fn check_strangers(info: &SessionInfo, users: &[VolumeUser]) -> Result<(), Failure> {
     match users.iter().find(|user| is_writing(user) && !info.has_container(&user.name)) {
         None => Ok(()),
@@ -67,7 +67,8 @@ pub(super) fn check_strangers(info: &SessionInfo, users: &[VolumeUser]) -> Resul
 }
 
 impl Attempt {
-    /// Holds the session's runs in the log, and stops their containers on this host.
+    /// Stops the session's containers on this host, and keeps them stopped: the log forbids new
+    /// starts, and the result keeps this node's container reconciler away from them.
     pub(super) async fn stop_runs(&self, purpose: StopFor) -> Result<Stopped, Failure> {
         let host = self.points.volume_host()?;
         let deadline = Instant::now() + BUSY_MAX;
@@ -78,6 +79,7 @@ impl Attempt {
             points: Arc::clone(&self.points),
             containers: Vec::new(),
             reserved: Vec::new(),
+            // Until then, the reconciler may act on a permission to start from before the hold.
             verdicts_expire: Instant::now() + VERDICT_TIMEOUT + BUSY_POLL,
         };
         let info = self.reread().await?;
@@ -95,6 +97,8 @@ impl Attempt {
         }
 
         let users = host.users(&volumes).await?;
+        // In `Verify`, the data job only stops the containers that it has started on the new
+        // volumes.
         if self.job.step != Step::Verify {
             check_strangers(&info, &users)?;
         }
@@ -111,7 +115,8 @@ impl Attempt {
         }
     }
 
-    /// Retries, since the log refuses the hold while a container is being started.
+    /// Lets the log forbid starts of the session's containers. Retries, since the log refuses that
+    /// while a container is being started.
     async fn hold_runs(&self, deadline: Instant) -> Result<(), Failure> {
         while let Err(failure) = self.report(Report::Hold(true)).await {
             if !failure.may_pass || Instant::now() > deadline {
@@ -140,6 +145,7 @@ impl Attempt {
     pub(super) async fn start_again(&self, mut stopped: Stopped) -> Result<(), Failure> {
         self.report(Report::Hold(false)).await?;
         try_join_all(stopped.containers.iter().map(|id| self.points.lifecycle.resume(id))).await?;
+        // The containers run again, so the drop may release them to the reconciler at once.
         stopped.verdicts_expire = Instant::now();
         Ok(())
     }

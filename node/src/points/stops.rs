@@ -19,6 +19,7 @@ impl Points {
     pub(crate) async fn prepare_stop(self: &Arc<Self>) {
         let me = self.core.me;
         let mut lease_holders = self.leases.other_holders();
+        // Older nodes do not know this call.
         if !self.router.knows(FormatLevel::V0_27) {
             lease_holders.clear();
         }

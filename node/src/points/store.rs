@@ -60,9 +60,9 @@ struct State {
 }
 
 impl State {
-    /// The packs that unfinished jobs and imports need. Forgets those that have ended.
+    /// The packs that unfinished data jobs and imports need. Forgets those that have ended.
     fn packs_in_progress(&mut self, needs: &Needs) -> Vec<Digest> {
-        // A job that has begun during the survey may be missing from its result.
+        // A data job that has begun while the groups were asked for `needs` may be missing there.
         self.of_jobs.retain(|job, of_job| needs.jobs.contains(job) || of_job.last_asked >= needs.as_of);
         self.arriving.retain(|packs| packs.strong_count() > 0);
 
@@ -153,7 +153,8 @@ impl PackStore {
         packs
     }
 
-    /// Ranges of a pack that is offered. Does not block.
+    /// Reads ranges of a new pack that this node offers from memory, and joins them. Does not
+    /// block. `None`: the pack is not offered, or a range is out of bounds.
     pub(super) fn read_offered(&self, pack: &Digest, ranges: &[ByteRange]) -> Option<Bytes> {
         let pack = self.state.lock().offered.get(pack)?.upgrade()?;
         let all = Bytes::from_owner(SharedPack(pack));
@@ -184,8 +185,8 @@ impl PackStore {
         Ok(is_stored)
     }
 
-    /// Those of these packs that are not here, or are known to be damaged. All are kept until the
-    /// job has ended, also if they arrive later.
+    /// Returns those of `packs` that are not here, or are known to be damaged. With a data `job`,
+    /// all of `packs` are kept until it has ended, also those that arrive later.
     pub(super) fn missing(
         &self,
         job: Option<JobId>,

@@ -34,6 +34,7 @@ impl Points {
         self.members(|_| true)
     }
 
+    /// All members as candidates for placement. `unable` says why one cannot take work, if so.
     fn members(&self, is_alive: impl Fn(NodeId) -> bool) -> Vec<Candidate> {
         let describe = |node: &NodeRecord| {
             let peer = if is_alive(node.id) { PeerState::Alive } else { PeerState::Failed };
@@ -45,7 +46,8 @@ impl Points {
         self.core.group.with_state(|state| state.membership.members().map(describe).collect())
     }
 
-    /// Those of `fleet` that take work, in the order of [`rank_targets`]. Suspects come last.
+    /// The nodes of `fleet` that could run the session's `runs`, the best first: see
+    /// [`rank_targets`]. Nodes that are suspected to be dead come last.
     ///
     /// # Errors
     /// Why there is none.
@@ -69,7 +71,8 @@ impl Points {
         Ok(nodes)
     }
 
-    /// On which members but `avoid` a session could come back, and what it would lack there.
+    /// Finds out on which members other than `avoid` a session could be restored, and what it would
+    /// lack there. The error says why no member can take it.
     pub(super) fn comeback_elsewhere(
         &self,
         subject: Subject<'_>,
@@ -90,7 +93,8 @@ impl Points {
         self.comeback_elsewhere(subject, point, avoid).unwrap_or_default().homes(Waiver::None)
     }
 
-    /// The host for the copy of a drill. Fails if the point could not come back on any.
+    /// The best host on which a drill can start an isolated copy of a point. Fails if the point
+    /// could not be restored on any.
     pub(super) async fn host_for_a_drill(&self, root: &Root, point: &Point) -> Result<NodeId, Failure> {
         let payload = Payload::of(root)?;
         let mut project = Application::of(root)?.and_then(|application| application.entry.project);
@@ -104,6 +108,7 @@ impl Points {
         let subject =
             Subject { session: &Session::named(payload.session), project: project.as_ref(), runs: &runs };
         let comeback = self.comeback_elsewhere(subject, Some(point), None).map_err(Failure::lasting)?;
+        // A copy does without the writable host paths, which it leaves to its original.
         match comeback.homes(Waiver::WritablePaths).first() {
             Some(best) => Ok(*best),
             None => Err(Failure::lasting(comeback.refusal(Waiver::WritablePaths))),

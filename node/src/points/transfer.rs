@@ -109,7 +109,8 @@ impl Points {
         Ok(pieces_of(source, Box::new(parts.chain([TarPart::Bytes(archive::END.to_vec())]))))
     }
 
-    /// Checks an export, and stores its packs. If it is refused, they are deleted in time.
+    /// Reads a point in the fleet's own export format, checks it, and stores its packs on this
+    /// node. If it is refused, the packs stored so far are deleted after the grace period.
     pub(crate) async fn import(&self, pieces: Pieces) -> Result<Imported, Failure> {
         let mut input = Input::new(pieces);
         let keys = self.keys()?;
@@ -142,6 +143,7 @@ impl Points {
         };
 
         let point = Point {
+            // The id and the log times are placeholders until the point enters the log.
             id: PointId(JobId { index: 0, position: 0, partition: session.partition() }),
             taken: LogTime(0),
             unix_ms,

@@ -35,7 +35,7 @@ impl Points {
         warnings(subject, fleet, has_target)
     }
 
-    /// One gap for each thing that an application of this group would lack after a restore.
+    /// One warning for each thing that an application of this group would lack after a restore.
     pub(super) fn uncovered_in(&self, state: &PartitionState) -> Vec<Gap> {
         let fleet = self.fleet_at_its_best();
         let mut gaps = Vec::new();
@@ -57,7 +57,8 @@ impl Points {
         gaps
     }
 
-    /// Completes the advice to fail over, if the plain command would be refused.
+    /// If the hint of `gap` is a failover command that would be refused, adds the reason to its
+    /// text, and replaces the hint by one that helps. Any other gap is returned unchanged.
     pub(super) fn with_obstacles(&self, mut gap: Gap, state: &PartitionState, runs: &[&Kept]) -> Gap {
         let Some(session) = runs.first().and_then(|run| state.sessions().get(&run.session)) else {
             return gap;
@@ -72,6 +73,7 @@ impl Points {
         let Ok(comeback) = self.comeback_elsewhere(subject, None, common_home(runs)) else { return gap };
         if let Some(obstacle) = comeback.obstacles(Waiver::None).first() {
             gap.what += &format!("; {obstacle}");
+            // Some host would take the project without its absolute paths.
             if comeback.needs_waiver() {
                 failover.without_paths = true;
                 gap.hint = failover.to_string();

@@ -105,6 +105,7 @@ impl Points {
         {
             check_strangers(info, &host.users(&info.volumes()).await?)?;
         }
+        // Only an undo has no point.
         let Some(point) = &restoration.point else {
             let info = present.as_ref().ok_or(SessionError::Unknown)?;
             return self.validate_undo(info, *restoration.generation).await;
@@ -129,7 +130,9 @@ impl Points {
         self.check_names_and_ports(&runs, present.as_ref()).await
     }
 
-    /// An undo reads no point. It needs the retained volumes of its generation.
+    /// Fails if this node could not return to volumes that were replaced earlier: one is gone, or
+    /// other containers are in the way. `generation`: the number of that set of volumes, if the
+    /// undo has not begun yet.
     async fn validate_undo(&self, info: &SessionInfo, generation: Option<u32>) -> Result<(), Failure> {
         let host = self.volume_host()?;
         let runs = self.runs_of_undo(&info.session, generation).await?;
@@ -146,6 +149,7 @@ impl Points {
             check_quota(&info.session, bytes)?;
         }
 
+        // What this node has in warm standby volumes needs no further room.
         let warm_bytes = present.map_or(0, |info| info.session.warm_bytes(self.core.me));
         let needed = bytes.saturating_sub(warm_bytes) + SPARE_BYTES;
         if needed > free {
@@ -158,8 +162,9 @@ impl Points {
         Ok(())
     }
 
-    /// Like [`Self::provide`], with the point as a further source of files: the fleet keeps only
-    /// those of recent deploys.
+    /// Fails unless this node has, or can get, the image and the mounted files of a run. If the
+    /// fleet lacks the files, they come from the point: the fleet keeps only those of recent
+    /// deploys.
     async fn provide_from_point(
         &self,
         run: &SavedRun,
@@ -178,7 +183,8 @@ impl Points {
         self.provide(run, pulls).await
     }
 
-    /// Fails if this host has lost an absolute path since it was chosen as the project's new home.
+    /// Fails if an absolute path that the project mounts has gone from this host since it was
+    /// chosen as the project's new home.
     async fn check_paths(&self, info: &SessionInfo, runs: &[RunPlan]) -> Result<(), Failure> {
         let me = self.core.me;
         if info.home() == Ok(Some(me)) {
@@ -191,7 +197,8 @@ impl Points {
             let subject = Subject { session: &info.session, project: Some(project), runs };
             comeback(subject, Destination::OneOf { homes: &[me], fleet: &fleet })
         };
-        // The lacks on record were accepted when the job began. Only a new one counts.
+        // What the host lacks on record was accepted when the data job began. So look at the paths
+        // again, and count only what is new.
         let accepted = judge(&project).lacks;
 
         let looked = self.lifecycle.hosting.path_contents(project.survey.paths.keys().cloned().collect());
@@ -242,8 +249,8 @@ impl Points {
         Ok(self.lifecycle.hosting.provide_for_a_restore(&spec, pulls).await?)
     }
 
-    /// A name under which this engine has, or can get, the image that the run's container had.
-    /// With `pulls` it gets the image.
+    /// A name under which this engine has, or can get, the image that the run's container had. With
+    /// `pulls` it pulls a missing image; with `None` it only checks that it could.
     pub(super) async fn image_for(
         &self,
         run: &SavedRun,
@@ -255,7 +262,8 @@ impl Points {
         let named = &spec.image;
         let (stored, origin) = run.stored_image();
         let is_stored = layers.can_load(&stored, spec.platform());
-        // The service itself names its build, or the image that its deploy has found.
+        // No registry has an image that was built, or that a deploy has found on a host. The
+        // service's own definition identifies it, so the name can stay.
         if origin == Some(ImageOrigin::Built) || (origin == Some(ImageOrigin::Found) && is_stored) {
             return Ok(named.clone());
         }

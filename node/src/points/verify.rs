@@ -25,10 +25,12 @@ const DEPLOY_END_MS: u64 = 30_000;
 const NAMED_MAX: usize = 5;
 
 impl Attempt {
-    /// Restores the caches, and waits for the application. If that does not come up, a move or a
-    /// failover may switch back. Other jobs fail, and leave the new volumes in use.
+    /// Restores the caches, and waits for the application on its new volumes. If it does not come
+    /// up, a move or a failover may switch back to the old ones. A test is cleaned up either way.
+    /// Other data jobs fail, and leave the new volumes in use.
     pub(super) async fn verify(&self) -> Result<Report, Failure> {
-        // In this step, only an earlier attempt that was about to switch back holds the runs.
+        // `holds_runs`: the data job keeps the containers stopped. In this step, only an earlier
+        // attempt that was about to switch back can have left them so.
         let failure = if self.job.holds_runs {
             Some("the node was interrupted while it stopped the new containers".to_owned())
         } else if let Err(failure) = Box::pin(self.switch_caches()).await {
@@ -49,7 +51,8 @@ impl Attempt {
         Err(Failure::lasting(format!("{why}; it stays on {}", self.points.name(self.job.target))))
     }
 
-    /// Returns why the application has not come up. The gate has the time limits.
+    /// Waits until the application has passed the health gate (`None`), or returns why it has
+    /// failed. The gate has the time limits.
     async fn until_started(&self) -> Result<Option<String>, Failure> {
         let began = Instant::now();
         let mut excuses = None;
@@ -66,8 +69,8 @@ impl Attempt {
         }
     }
 
-    /// Judges the application once. `excuses`: the services that may fail, which the first look
-    /// reads from the point.
+    /// Checks once whether the application has passed the health gate. `excuses` caches the
+    /// services that may fail in a test: the first call reads them from the point.
     async fn look(&self, excuses: &mut Option<Excuses>) -> Result<Gate, Failure> {
         let excuses = match excuses {
             Some(known) => known,
@@ -75,7 +78,8 @@ impl Attempt {
         };
         let mut excused = Failures::new();
 
-        // The planner starts and judges the services of a project.
+        // The project's planner starts its services after a switch, and notes the results in
+        // `startup`.
         let project = self.project_info().await?;
         if let Some(info) = &project
             && let Some(startup) = info.project.startup.as_ref()
@@ -98,7 +102,8 @@ impl Attempt {
         Ok(gate)
     }
 
-    /// Judges the runs that the planner does not. Adds the failures with an excuse to `excused`.
+    /// Applies the health gate to the runs that no project's planner watches, such as plain
+    /// containers. A run in `excuses` may fail: its failure only goes into `excused`.
     async fn judge_other_runs(
         &self,
         project: Option<&ProjectInfo>,
@@ -132,7 +137,10 @@ impl Attempt {
         Ok(self.points.router.project(&self.info.session.name).await?)
     }
 
-    /// The log removes a project when its test ends. Plain containers go with a switch to nothing.
+    /// Returns the report that ends a test and removes its copy. `error`: why the test has failed.
+    ///
+    /// The log removes a project when its test ends. Plain containers are removed by a switch back
+    /// to what the test's session had before: nothing.
     async fn end_test(&self, error: Option<String>) -> Result<Report, Failure> {
         if self.project_info().await?.is_some() {
             return error.map_or(Ok(Report::Done), |why| Err(Failure::lasting(why)));
@@ -141,14 +149,17 @@ impl Attempt {
         Ok(Report::SwitchBack { error })
     }
 
-    /// Whether a move or a failover has hit a host on which nothing starts. The old host, or
-    /// another one, then does better. The files prove that no client has written.
+    /// Whether a move or a failover has hit a host on which nothing runs, and may be taken back.
+    /// The new volumes must still equal the point, which proves that no client has written. It
+    /// stops the containers before it compares the files.
     async fn can_switch_back(&self) -> Result<bool, Failure> {
+        // Planted bug: it switches back without any check, and loses the writes to the new volumes.
         longshore_core::mutant!("switch-back-after-writes" => return self.stop_runs(StopFor::Switch).await.map(|_| true));
         let changes_the_host = self.job.task == Task::Move || self.job.task.is_failover();
         let is_deployed = self.project_info().await?.is_none_or(|info| info.project.phase == Phase::Deployed);
-        let has_no_container = self.reread().await?.runs.iter().all(|run| !run.is_up(0));
-        if !changes_the_host || !is_deployed || !has_no_container {
+        // A run with volumes has one container, with the index 0.
+        let is_nothing_up = self.reread().await?.runs.iter().all(|run| !run.is_up(0));
+        if !changes_the_host || !is_deployed || !is_nothing_up {
             return Ok(false);
         }
 
@@ -164,11 +175,12 @@ fn is_judged_by_the_job(run: &Kept, project: Option<&ProjectInfo>) -> bool {
     info.project.startup.is_none() && info.project.service(&setup.service).is_some()
 }
 
-/// What the planner has found while it started the project. Optional and excused services may fail.
+/// Whether a project has come up after a switch, according to its planner's record. Optional
+/// services, and those in `excuses`, may fail.
 fn judge_project(info: &ProjectInfo, excuses: &Excuses) -> Gate {
     let project = &info.project;
     if project.is_starting() {
-        return Gate::Pending(on_trial(info));
+        return Gate::Pending(describe_wait(info));
     }
     if project.phase.is_rolling() && info.now.0 < project.changed.0 + DEPLOY_END_MS {
         return Gate::Pending("the deploy is ending".to_owned());
@@ -180,10 +192,11 @@ fn judge_project(info: &ProjectInfo, excuses: &Excuses) -> Gate {
     failure.map_or(Gate::Passed, |why| Gate::Failed(why.to_owned()))
 }
 
-/// The services that the health gate watches, as a sentence.
-fn on_trial(info: &ProjectInfo) -> String {
-    let is_tried = |run: &&Kept| info.project.trials.keys().any(|copy| copy.run == run.run);
-    let setups = info.runs.iter().filter(is_tried).filter_map(Kept::service);
+/// What a starting project waits for, as a sentence: the services that have yet to pass the health
+/// gate.
+fn describe_wait(info: &ProjectInfo) -> String {
+    let awaits_gate = |run: &&Kept| info.project.trials.keys().any(|copy| copy.run == run.run);
+    let setups = info.runs.iter().filter(awaits_gate).filter_map(Kept::service);
     match &Vec::from_iter(setups.map(|setup| setup.service.as_str()).take(NAMED_MAX))[..] {
         [] => format!("see `longshore ls {}`", info.project.name),
         names => format!("{} must pass the health gate", names.join(", ")),

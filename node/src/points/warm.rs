@@ -49,7 +49,9 @@ fn note_attempt(faults: &Faults, name: &str, host: &str, applied: &Result<(), Fa
 }
 
 impl Points {
-    /// On the leader: reminds the node that should be the standby, or gives up volumes of no use.
+    /// On the leader: keeps the session's warm standby, a node with volumes that have the newest
+    /// point already. Reminds the node that should update them. Returns a change only to give up
+    /// warm volumes that have no use.
     pub(super) fn tend_standby(
         self: &Arc<Self>,
         session: &Session,
@@ -97,7 +99,8 @@ impl Points {
         self.core.faults.report(FaultKind::NoStandby, name, &what, &remedy);
     }
 
-    /// Does [`Duty::Warm`] for a session.
+    /// Brings this node's warm standby volumes to the session's newest point. After a failure, it
+    /// notes a fault and pauses, which delays the next attempt.
     pub(super) async fn warm_up(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
         let turn = self.warming.take(name.to_string()).await;
         let applied = self.apply_newest(name).await;
@@ -124,6 +127,7 @@ impl Points {
 
         let source = self.source(point).await?;
         let present = self.warm_trees(warm).await;
+        // Without warm volumes that can be trusted, it begins with new ones.
         let afresh = present.is_none();
         if afresh && source.root.bytes() + SPARE_BYTES > host.free_bytes().await? {
             return Err(Failure::transient("its disk has no room for the volumes"));
@@ -138,6 +142,7 @@ impl Points {
             return Ok(());
         };
 
+        // The log replies with the volumes to write: the present ones, or new names.
         let are_new = warm.is_none_or(|warm| warm.volumes != volumes);
         let mut present_trees = if are_new { Trees::new() } else { present.unwrap_or_default() };
         for (given, wanted) in trees {
@@ -159,7 +164,9 @@ impl Points {
         self.unchanged_trees(settled_point(warm)?, &warm.volumes).await
     }
 
-    /// The trees of a point, if these volumes have exactly its files.
+    /// The point's list of files for each volume, if `volumes` have exactly those files. `None`:
+    /// they differ, or cannot be compared. `volumes`: their names on the engine, by the names that
+    /// users gave them.
     pub(super) async fn unchanged_trees(
         self: &Arc<Self>,
         point: &Point,
@@ -181,8 +188,8 @@ impl Points {
 }
 
 impl Attempt {
-    /// Makes this node's warm volumes those of the job, if they have these `names` and are
-    /// unchanged.
+    /// Lets a move or a failover take over this node's warm standby volumes, if they have these
+    /// `names` and are unchanged. `None`: it has to fill new volumes.
     pub(super) async fn take_warm(&self, names: &[String]) -> Option<WarmVolumes> {
         let points = &self.points;
         let is_standby =

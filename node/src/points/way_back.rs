@@ -39,6 +39,7 @@ impl Points {
     pub(crate) fn way_back(&self, session: &Session) -> Option<WayBack> {
         let point = session.point_on(|node| self.responds(node))?;
         let name = &session.name;
+        // The command names the point only if a plain failover would take another one.
         Some(match self.usual_point(session) {
             _ if self.router.lacks_quorum_for(name) => WayBack::Recovery,
             Some(usual) if usual.id == point.id => WayBack::Failover(FailoverCommand::new(name)),

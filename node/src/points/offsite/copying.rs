@@ -27,7 +27,8 @@ fn name_of(point: &Point) -> PointName {
     PointName { unix_ms: point.unix_ms, id: point.id.to_string() }
 }
 
-/// Uploads one pack. One with lists of files is stored twice, since its loss would cost all files.
+/// Uploads one pack. A pack with lists of files is stored twice, since its loss would cost all
+/// files.
 pub(super) async fn put_pack(
     target: &Target,
     session: &str,
@@ -65,6 +66,7 @@ impl Points {
         progress.begin(format!("listing {name}"), 0);
         target.check_marker().await?;
         let listing = target.points(session).await?;
+        // Only this fleet's copies count. A `writer` is the folder of one fleet in the target.
         let in_target = Vec::from_iter(
             listing.into_iter().filter(|stored| stored.writer.0 == record.writer).map(|stored| stored.name),
         );
@@ -75,7 +77,8 @@ impl Points {
         let Uploaded { source, archived_packs } = self.upload(target, session, point, progress).await?;
         pinned_result?;
 
-        // The next attempt finds neither fault, so each is reported once.
+        // The upload has repaired both of these faults. The task fails all the same, so that the
+        // user learns of them. The next attempt finds neither.
         let earlier = info.session.backup.copy_in(name, record.writer);
         if archived_packs > 0 {
             return Err(Failure::lasting(format!(
@@ -91,7 +94,7 @@ impl Points {
 
         let lacks = Application::of(&source.root)?.map(|application| application.lacks.join(", "));
         let older_points = in_target.iter().filter(|stored| **stored != name_of(point)).count();
-        // The figures are estimates. Only the deletion learns the true ones.
+        // The counts and the size are estimates. The deletion of old copies finds the true ones.
         let copy = OffsiteCopy {
             target: name.clone(),
             writer: record.writer,
@@ -172,7 +175,8 @@ impl Points {
         Ok(self.with_figures(copy.clone(), &pruned))
     }
 
-    /// The record of a copy after old ones were deleted.
+    /// The record of a copy, with the counts and the size that the deletion of old copies has
+    /// found.
     fn with_figures(&self, copy: OffsiteCopy, pruned: &Pruned) -> OffsiteCopy {
         // A figure stays 0 until all nodes know the format that has it.
         let count_since =

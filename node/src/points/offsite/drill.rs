@@ -37,7 +37,8 @@ pub(crate) fn test_session(of: &SessionId) -> SessionId {
     name.parse().expect("it has the characters of a session's name")
 }
 
-/// Reads all of the newest snapshot. A rebuild has only the keys that are in it.
+/// Returns the keys for points from this fleet's newest snapshot in the target: a rebuild would
+/// have no others. Fails unless the whole snapshot can be read.
 async fn keys_in_snapshot(target: &Target, open: &OpenTarget) -> Result<Vec<PointKeys>, Failure> {
     let newest =
         target.snapshots().await?.into_iter().rfind(|snapshot| snapshot.writer.0 == open.record.writer);
@@ -84,15 +85,16 @@ impl Points {
 
         // During an upgrade from a release before 0.26.0, a test starts only the runs with volumes.
         let has_project = self.router.knows(FormatLevel::V0_26) && project_in(root)?.is_some();
-        if !has_project && Payload::of(root)?.runs.is_empty() {
+        let has_nothing_to_start = !has_project && Payload::of(root)?.runs.is_empty();
+        if has_nothing_to_start {
             return Ok(());
         }
         let inconclusive = self.test(&session.name, point, node, progress).await?;
         self.note_inconclusive(session, inconclusive).await
     }
 
-    /// Also downloads the packs that this node has, since the target's are to be proved. Returns
-    /// those that the target does not have intact.
+    /// Downloads all packs of a point, even those that this node has, since the drill is to prove
+    /// the target's. Returns the packs that are missing or damaged in the target.
     async fn download_every_pack(
         &self,
         download: &Download,
@@ -159,6 +161,7 @@ impl Points {
             Runtime::sleep(POLL).await;
             let Ok(info) = self.session(&name).await else { continue };
             let mut session = info.ok_or(SessionError::Unknown)?.session;
+            // The session is new, so the test is the only data job that can end in it.
             let Some(ended) = session.ended.pop() else { continue };
             return match ended.error {
                 Some(why) => Err(Failure::lasting(format!("its copy does not start: {why}"))),

@@ -54,7 +54,9 @@ impl Points {
         self.target_of(session, false).is_some()
     }
 
-    /// The target of a session, with its name. Without a schedule, only a project has the default.
+    /// The bucket or folder that gets a session's off-site copies, with its name. `None`: nothing
+    /// is copied. The default target applies only to projects, and to sessions that have a schedule
+    /// or a copy already.
     pub(in crate::points) fn target_of(
         &self,
         session: &Session,
@@ -77,8 +79,9 @@ impl Points {
         })
     }
 
-    /// Assigns the session's next off-site task to a holder: a copy, a drill or a deletion. While
-    /// one is assigned, it reminds that holder, or withdraws the task if the holder `is_away`.
+    /// Returns the change that assigns the session's next off-site task (a copy, a drill or a
+    /// deletion) to a node that has its newest point. While a task is assigned, it reminds that
+    /// node, or withdraws the task if the node `is_away` or the target is gone.
     pub(in crate::points) fn tend_offsite_tasks(
         self: &Arc<Self>,
         session: &Session,
@@ -99,16 +102,18 @@ impl Points {
             return None;
         }
 
-        // The point of a deploy goes once the project has data, or is removed.
+        // A project without data has one point, of its last deploy. That point is removed once the
+        // project has data or is gone, and the record of its copy must follow.
         let is_copy_of_a_deploy = backup.copy.as_ref().is_some_and(|copy| !copy.has_data);
         if is_copy_of_a_deploy && session.last_deploy().is_none() {
             return Some(SessionChange::Backup(BackupChange::ForgetCopy));
         }
 
-        // No rebuild could open a point whose key is in no snapshot.
+        // Wait until the target has a snapshot of the fleet with all data keys. No rebuild could
+        // open a point whose key is in no snapshot.
         let (name, record) = target?;
-        let keys = self.core.group.with_state(|state| state.data_keys().count() as u32);
-        let has_all_keys = record.snapshot.is_some_and(|snapshot| snapshot.keys >= keys);
+        let key_count = self.core.group.with_state(|state| state.data_keys().count() as u32);
+        let has_all_keys = record.snapshot.is_some_and(|snapshot| snapshot.keys >= key_count);
         if !has_all_keys {
             return None;
         }
@@ -121,7 +126,8 @@ impl Points {
         Some(SessionChange::Backup(BackupChange::Assign { former: None, new: Some((holder, kind)) }))
     }
 
-    /// The copy of a new point that has become due while log time stood still.
+    /// The task that copies `newest`, if the interval since the last good copy has passed by the
+    /// wall clock. The usual check goes by log time, which can stand still.
     fn overdue_copy(
         &self,
         session: &Session,
@@ -136,8 +142,9 @@ impl Points {
         (newest.id != copy.point && since_ms >= every_ms).then_some(OffsiteTaskKind::Copy(newest.id))
     }
 
-    /// A project without data gets a point after each deploy, so that a rebuild can bring it back.
-    /// This begins such a point when it is due, or removes it when it has no use any more.
+    /// A project without data gets a point after each deploy, so that a rebuild from its target can
+    /// bring it back. Returns the change that begins such a point when it is due, or removes it
+    /// when it has no use any more. `runs`: the session's runs with volumes.
     pub(in crate::points) fn tend_deploys(
         &self,
         session: &Session,
@@ -165,6 +172,8 @@ impl Points {
         Some(SessionChange::Points { points: vec![point.id], change: PointChange::Remove })
     }
 
+    /// The change that begins a point of the project's present revision, unless it has a good one,
+    /// or has to wait.
     fn begin_deploy_point(
         &self,
         session: &Session,

@@ -21,8 +21,8 @@ pub(super) struct Download {
 }
 
 impl Points {
-    /// Stores the root on this node, which keeps the point's packs for as long as the result
-    /// exists.
+    /// Finds the point `name` in a target, and stores its root (the list of its packs) on this
+    /// node. The caller downloads the packs. This node keeps them for as long as the result exists.
     pub(super) async fn begin_download(
         &self,
         target: &Target,
@@ -56,8 +56,8 @@ fn failed_download(point: &str, error: TargetError) -> Failure {
 }
 
 impl Attempt {
-    /// Downloads a point from a target, and gives it to holders. A later attempt goes on with the
-    /// packs that this one has stored.
+    /// Downloads a point from a target, and copies it to the nodes that are to store it. A later
+    /// attempt goes on with the packs that this one has stored.
     pub(in crate::points) async fn fetch(&self, wanted: &FetchedPoint) -> Result<Report, Failure> {
         let Self { points, progress, .. } = self;
         // This node may not know the target yet.

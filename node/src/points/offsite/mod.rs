@@ -64,6 +64,7 @@ impl Points {
                 OffsiteTaskKind::Prune => Box::pin(self.prune_again(&open, &info, &progress)).await.map(Some),
             }
         };
+        // A copy or a prune yields the new record of the session's copy. A drill yields `None`.
         let outcome: Result<Option<OffsiteCopy>, Failure> = tokio::select! {
             biased;
             outcome = work => outcome,

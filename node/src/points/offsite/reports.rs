@@ -40,12 +40,14 @@ fn is_late(since: LogTime, every_ms: u64, now: LogTime) -> bool {
     now.0.saturating_sub(since.0) > every_ms.saturating_mul(2).saturating_add(LATE_AFTER_MS)
 }
 
-/// Whether a point has waited for its copy, and no attempt has begun for far too long.
+/// Whether a point waits for its off-site copy, although the last attempt to copy began far too
+/// long ago, and no recent task is under way.
 fn is_copy_late(session: &Session, every_ms: u64, now: LogTime) -> bool {
     let backup = &session.backup;
-    let copied = backup.copy.as_ref().map_or(LogTime(0), |copy| copy.taken);
-    let has_waiting_point =
-        session.own_points().any(|point| point.taken > copied && now.0 > point.taken.0 + BEGINS_WITHIN_MS);
+    let copied_until = backup.copy.as_ref().map_or(LogTime(0), |copy| copy.taken);
+    let has_waiting_point = session
+        .own_points()
+        .any(|point| point.taken > copied_until && now.0 > point.taken.0 + BEGINS_WITHIN_MS);
     let is_on_its_way = backup.task.as_ref().is_some_and(|task| !is_late(task.began, every_ms, now));
     let is_attempt_late = backup.last_copy.as_ref().is_some_and(|last| is_late(last.began, every_ms, now));
     has_waiting_point && !is_on_its_way && is_attempt_late
@@ -66,7 +68,8 @@ fn freshness(view: &OffsiteView) -> String {
     }
 }
 
-/// The session's drill has failed, or is overdue.
+/// The problem to report if the session's drill, a test restore from its target, has failed or is
+/// overdue.
 fn drill_gap(session: &Session, view: &OffsiteView, now: LogTime) -> Option<Gap> {
     let hint = format!("longshore target drill {}", session.name);
     if let Some(why) = &view.drill_error {
@@ -79,7 +82,8 @@ fn drill_gap(session: &Session, view: &OffsiteView, now: LogTime) -> Option<Gap>
     is_overdue.then(|| failure_gap(session, "its drill is overdue", hint))
 }
 
-/// What is wrong with the copies that the target has.
+/// The problem to report about the copies in the target: old ones cannot be deleted, the newest is
+/// incomplete, or older ones are damaged.
 fn stored_copies_gap(session: &Session, view: &OffsiteView) -> Option<Gap> {
     // The view has no point if the recorded copy is in another target.
     view.point.as_ref()?;
@@ -91,8 +95,9 @@ fn stored_copies_gap(session: &Session, view: &OffsiteView) -> Option<Gap> {
     incomplete_copy_gap(session, copy).or_else(|| damaged_copies_gap(session, copy))
 }
 
-/// A point lacks what the fleet did not have at its time, such as an image that was stored later.
-/// So the remedy is a new point, and then its copy.
+/// The command that helps if the newest copy is incomplete. A point lacks what the fleet did not
+/// have at its time, such as an image that was stored later. So it takes a newer point, and then
+/// its copy.
 fn way_to_a_whole_copy(session: &Session) -> String {
     let copied = session.backup.copy.as_ref().map(|copy| copy.point);
     let has_newer_point = to_copy(session).is_some_and(|newest| Some(newest.id) != copied);
@@ -100,7 +105,7 @@ fn way_to_a_whole_copy(session: &Session) -> String {
     format!("longshore {command} {}", session.name)
 }
 
-/// The gap of a session whose newest copy lacks images, files or a cache.
+/// The warning for a session whose newest copy lacks images, files or a cache.
 pub(in crate::points) fn incomplete_copy_gap(session: &Session, copy: &OffsiteCopy) -> Option<Gap> {
     let name = &session.name;
     let lacks = copy.lacks.as_ref()?;
@@ -112,8 +117,8 @@ pub(in crate::points) fn incomplete_copy_gap(session: &Session, copy: &OffsiteCo
     })
 }
 
-/// The gap of a session whose older copies cannot be restored. It may last for as long as they are
-/// kept, so it is no failure: that would hide the failures of new copies.
+/// The warning for a session whose older copies cannot be restored. It may last for as long as they
+/// are kept, so it is no failure: that would hide the failures of new copies.
 pub(in crate::points) fn damaged_copies_gap(session: &Session, copy: &OffsiteCopy) -> Option<Gap> {
     let name = &session.name;
     let target = &copy.target;
@@ -136,7 +141,7 @@ impl Points {
         PointRetention { hourly, daily, monthly }
     }
 
-    /// `None`: the session has no target.
+    /// The state of a session's off-site copies and drills, for the API. `None`: it has no target.
     pub(crate) fn offsite_view(
         &self,
         session: &Session,
@@ -164,9 +169,11 @@ impl Points {
             bytes: copy.map_or(0, |copy| copy.bytes),
             lacks: copy.and_then(|copy| copy.lacks.clone()),
             drill_ms: backup.settings.drill_ms,
+            // A drill counts only while the present target has a copy.
             proved_ago_ms: copy.and(backup.proved_ms).map(|ms| Runtime::unix_time_ms().saturating_sub(ms)),
             error: error_of(&backup.last_copy),
             drill_error: error_of(&backup.last_drill),
+            // Each is due at once if it was never tried, or if a user has asked for it.
             copy_due: backup.last_copy.is_none() || backup.is_hastened(false),
             drill_due: backup.last_drill.is_none() || backup.is_hastened(true),
             work,
@@ -174,13 +181,15 @@ impl Points {
         })
     }
 
-    /// The most urgent gap of a session's copies: a copy or a drill has failed, or is late.
+    /// The most urgent problem with a session's off-site copies, such as a copy or a drill that has
+    /// failed or is late. `None`: there is none.
     pub(crate) fn offsite_gap(&self, session: &Session, is_project: bool, now: LogTime) -> Option<Gap> {
         let name = &session.name;
         let Some(view) = self.offsite_view(session, is_project, now) else {
             return self.removed_target_gap(session);
         };
-        // A session without a home has no volumes, so its points are those of deploys.
+        // A session without a home has no volumes. So its last attempt at a point was the one that
+        // saves a project's definition after a deploy.
         let deploy_point_error = match &session.last_attempt {
             Some(attempt) if session.home.is_none() => attempt.error.as_ref(),
             _ => None,
@@ -216,7 +225,8 @@ impl Points {
         Some(failure_gap(session, &format!("its target {named} was removed"), hint))
     }
 
-    /// The gaps of the fleet as a whole: failed snapshots, an unfinished rebuild, and a rehearsal.
+    /// The off-site problems of the fleet as a whole: failed snapshots, an unfinished rebuild from
+    /// a target, and a fleet that only rehearses one. They name no session.
     pub(in crate::points) fn snapshot_gaps(&self) -> Vec<Gap> {
         let failure =
             |what: String, hint: String| Gap { session: String::new(), what, hint, is_failure: true };
@@ -231,6 +241,7 @@ impl Points {
                 }
             }
 
+            // `holds`: the rebuild still keeps the projects that it has not restored from starting.
             if let Some(rebuild) = targets.rebuild.as_ref()
                 && rebuild.holds
                 && let Some(record) = targets.all.get(&rebuild.target)

@@ -38,15 +38,17 @@ pub(crate) struct Adoption {
     input: Input,
 }
 
-/// Encrypts a secret, which has arrived in plain, with this fleet's key.
+/// Encrypts a secret in place with this fleet's key. `secret.sealed` arrives with the plain value.
 ///
-/// A secret of this fleet that only has the same name must not replace the project's value. So the
-/// mount stays external only if that secret has the same value, and the project may use it.
+/// An external secret follows the fleet-wide secret with its name. One that only happens to have
+/// the same name must not replace the project's value. So if this fleet has such a secret, the
+/// mount stays external only if the values are the same, and the project may use it.
 fn seal_mount(secret: &mut SecretMount, project: &SessionId, fleet: &ControlState, key: &AuthorityRecord) {
     let value = Zeroizing::new(std::mem::take(&mut secret.sealed));
     secret.sealed = seal_project_secret(key, &secret.name, &value);
     if let Some(present) = fleet.secrets.get(&secret.name) {
         let is_same = open_project_secret(fleet, &secret.name, &present.sealed) == Some(value);
+        // A secret without a list of projects is open to all.
         let is_shared =
             fleet.secret_projects.get(&secret.name).is_none_or(|all| matches_any(all, project.as_str()));
         secret.is_external &= is_same && is_shared;
@@ -54,6 +56,7 @@ fn seal_mount(secret: &mut SecretMount, project: &SessionId, fleet: &ControlStat
 }
 
 impl Manifest {
+    /// Encrypts all secrets, which have arrived in plain, with the key of `fleet`.
     fn seal_secrets(&mut self, fleet: &ControlState) -> Result<(), Failure> {
         let (_, key) = fleet.data_key().ok_or_else(|| Failure::transient("there is no fleet yet"))?;
         let project = self.payload.session.clone();
@@ -68,8 +71,9 @@ impl Manifest {
         Ok(())
     }
 
-    /// The same ids stand for other hosts here. A constraint goes to the host with the same name,
-    /// if any.
+    /// Replaces the old fleet's node ids, which stand for other hosts in `fleet`. A placement
+    /// constraint goes to the host with the same name, if any. Other ids are cleared, or become
+    /// that of a lost host.
     fn replace_hosts(&mut self, fleet: &ControlState) {
         let names = std::mem::take(&mut self.hosts);
         let namesake = |old: &NodeId| {
@@ -93,7 +97,7 @@ impl Manifest {
         }
     }
 
-    /// Users, earlier deploys and the keys of a repository stay with the old fleet.
+    /// Removes what stays with the old fleet: users, earlier deploys and the keys of a repository.
     fn forget_the_old_fleet(&mut self) {
         for workload in self.workloads() {
             workload.container.labels.remove(ACTOR_LABEL);
@@ -150,7 +154,8 @@ impl Manifest {
 }
 
 impl Points {
-    /// Reads the records of a portable point. Changes nothing.
+    /// Reads the records of a point from another fleet, and rewrites them for this fleet. Stores
+    /// nothing: [`Self::finish_adoption`] reads the files.
     pub(crate) async fn begin_adoption(&self, pieces: Pieces) -> Result<Adoption, Failure> {
         let mut input = Input::new(pieces);
         let (mut manifest, outline) = read_head(&mut input).await?;
@@ -183,12 +188,14 @@ impl Points {
         })
     }
 
-    /// Encrypts the files and stores their packs. If that fails, the packs are deleted in time.
+    /// Reads the files of a point from another fleet, encrypts them with this fleet's keys, and
+    /// stores the packs. If that fails, the packs are deleted after the grace period.
     pub(crate) async fn finish_adoption(&self, adoption: Adoption) -> Result<Imported, Failure> {
         let Adoption { payload, outline, mut input, .. } = adoption;
         let mut nonce = [0; 12];
         Runtime::entropy(&mut nonce);
         let mut repacker = Repacker::new(self.keys()?, nonce);
+        // Each claim keeps stored packs from being deleted as unneeded.
         let mut claims = Vec::new();
 
         for batch in outline.chunks().chunks(CHUNKS) {

@@ -93,7 +93,8 @@ impl Manifest {
         all
     }
 
-    /// Decrypts all secrets with the keys of the old fleet, whose control state is `fleet`.
+    /// Decrypts all secrets in place, so that each field `sealed` has the plain value. `fleet`: the
+    /// control state of the old fleet, with its keys.
     fn open_secrets(&mut self, fleet: &ControlState) -> Result<(), Failure> {
         let locked = |name: &str| Failure::lasting(format!("no key in the snapshot opens the secret {name}"));
         for mut workload in self.workloads() {
@@ -131,7 +132,7 @@ async fn take_frame(input: &mut Input, bytes_max: usize) -> Result<Bytes, Failur
     input.take(len).await
 }
 
-/// Reads all that comes before the chunks.
+/// Reads what precedes the chunks in a portable point: its records, and its lists of files.
 pub(super) async fn read_head(input: &mut Input) -> Result<(Manifest, Outline), Failure> {
     if input.take(MAGIC.len()).await? != MAGIC[..] {
         return Err(PointError::Foreign.into());

@@ -81,7 +81,8 @@ impl TargetSource {
         browsing::list(self.data_trees().await?, place, &self.stored.session)
     }
 
-    /// The files at and below `place` that need a missing or archived pack.
+    /// One line for each file at or below `place` that needs a missing or archived pack. `place` is
+    /// `VOLUME:/PATH`, or empty for all volumes.
     pub(crate) async fn lost_files(&self, place: &str) -> Result<Vec<String>, Failure> {
         let lost = self.lost_packs().await?;
         let damage_in = |tree: &Tree| {
@@ -107,7 +108,8 @@ impl TargetSource {
         Ok(damage_in(&subtree).lines(&found.place()))
     }
 
-    /// Writes a file, or a folder as a tar. Returns the files that the tar lacks.
+    /// Writes the file at `place`, or the folder there as a tar. Returns one line for each damaged
+    /// file that the tar leaves out. A single file that is damaged is an error.
     pub(crate) async fn write_path(
         &self,
         place: &str,
@@ -147,7 +149,8 @@ impl TargetSource {
         Ok(())
     }
 
-    /// Writes the intact files of a tree as entries of a tar, below the folder `top`.
+    /// Writes the intact files of a tree as entries of a tar, below the folder `top`. Returns the
+    /// damaged files, which it leaves out.
     async fn write_tree(&self, top: &str, tree: &Tree, output: &Sender<Bytes>) -> Result<Damage, Failure> {
         let mut damage = Damage::default();
         let mut rest = &tree.entries[..];
@@ -156,8 +159,8 @@ impl TargetSource {
             let chunks = chunks_of(batch);
             rest = &rest[batch.len()..];
 
-            // A tar cannot take a header back, so a file that exceeds a batch is read twice: first
-            // to check it, and then to write it.
+            // Only a batch of one file can be this large. A tar cannot take a header back, so the
+            // file is read twice: first to check it, and then to write it.
             if chunks.len() > BATCH_CHUNKS {
                 let is_damaged = damage.note(first, self.first_loss(&chunks).await?);
                 if !is_damaged {

@@ -51,7 +51,8 @@ pub(super) fn content_of<'a>(contents: &'a Contents, chunk: &Chunk) -> Result<&'
 }
 
 impl TargetSource {
-    /// `keys`: all that the point may have.
+    /// Downloads and decrypts the root of a point: the list of its packs and volumes. `keys`: all
+    /// keys with which it may be encrypted.
     pub(crate) async fn open(
         target: &Target,
         stored: &StoredPoint,
@@ -59,7 +60,8 @@ impl TargetSource {
     ) -> Result<Self, Failure> {
         let open = |bytes: &[u8]| {
             let (keys, root) = keys.iter().find_map(|keys| Some((keys, Root::open(keys, bytes).ok()?)))?;
-            // Somebody with the credentials alone could put another root of the fleet in its place.
+            // Check that it is this point's root: somebody with only the target's credentials could
+            // put another root of the fleet in its place.
             let payload = Payload::of(&root).ok()?;
             let is_meant =
                 payload.session.as_str() == stored.session && payload.unix_ms == stored.name.unix_ms;
@@ -94,7 +96,7 @@ impl TargetSource {
         self.records().map(|entry| entry.session.backup.last_points.0.clone()).unwrap_or_default()
     }
 
-    /// A sentence for each of [`Self::last_points`].
+    /// One warning for each earlier point that is the last with the data of some volume.
     pub(crate) fn lacking_data(&self) -> Vec<String> {
         let StoredPoint { session, name, .. } = &self.stored;
         let sentence = |(id, last): (PointId, LastPoint)| {
@@ -137,6 +139,7 @@ impl TargetSource {
         self.outline.get_or_try_init(|| self.read_outline()).await
     }
 
+    /// Downloads the list of files of each volume.
     async fn read_outline(&self) -> Result<Outline, Failure> {
         let mut bytes = Vec::new();
         for chunks in self.root.trees.chunks(BATCH_CHUNKS) {
@@ -154,7 +157,8 @@ impl TargetSource {
         Ok(all?.concat())
     }
 
-    /// Fails only if the target does: a lost chunk is a part of the result.
+    /// Reads and decrypts chunks. A lost or damaged chunk is an `Err` within the result. The call
+    /// itself fails if the target does, or if the root lacks a chunk's pack.
     pub(super) async fn read(&self, chunks: &[Chunk]) -> Result<Contents, Failure> {
         let mut by_pack = BTreeMap::<u32, Vec<Chunk>>::new();
         for chunk in chunks {
@@ -167,7 +171,7 @@ impl TargetSource {
         let mut contents = Contents::new();
         while let Some(of_pack) = reads.try_next().await? {
             for (id, content) in of_pack {
-                // Equal files can have the same chunk in different packs.
+                // Equal files can have the same chunk in different packs. An intact one wins.
                 if !matches!(contents.get(&id), Some(Ok(_))) {
                     contents.insert(id, content);
                 }
@@ -210,8 +214,8 @@ impl TargetSource {
         Ok(contents)
     }
 
-    /// Downloads a whole pack. If that is damaged, the target tries its older versions and its
-    /// spare.
+    /// Downloads a whole pack, after a chunk of it could not be read. If the pack is damaged, the
+    /// target tries its older versions and its spare copy. The result is cached.
     async fn fall_back(&self, pack: PackInfo) -> Result<Bytes, TargetError> {
         if let Some(known) = self.fallbacks.lock().get(pack) {
             return known;
@@ -222,7 +226,8 @@ impl TargetSource {
     }
 }
 
-/// Credentials that expire in the middle of an export must not pass for damage.
+/// Whether the pack itself is at fault. Other errors, such as credentials that expire in the middle
+/// of an export, must not pass for damage.
 fn is_about_the_pack(error: &TargetError) -> bool {
     matches!(error.kind, ErrorKind::Missing | ErrorKind::Damaged | ErrorKind::Archived)
 }
