@@ -10,6 +10,7 @@ use crate::service::NodeApi;
 
 /// The state of a one-off container in one or two words.
 fn state_of(one_off: &OneOff, info: &ProjectInfo) -> &'static str {
+    // A launch has a run, which is the operation that starts the container and tracks its state.
     let is_starting = |launch: Launch| {
         let mut copies = info.one_offs.iter().filter(|run| run.run == launch.run).flat_map(|run| &run.copies);
         copies.all(|copy| matches!(copy.state, CopyState::Starting | CopyState::Down { .. }))
@@ -30,7 +31,8 @@ fn state_of(one_off: &OneOff, info: &ProjectInfo) -> &'static str {
     }
 }
 
-/// `None`: the service is no job, or the record has no due time for it.
+/// A scheduled or on-demand job with its next due time. `None`: the service is no such job, or the
+/// record has no due time for it.
 fn job_view(job: &model::Service, info: &ProjectInfo) -> Option<ScheduledJobView> {
     let rules = job.routine.job.as_ref()?;
     let last_due_ms = *info.project.daily.one_offs.last_due.get(&job.name)?;
@@ -92,12 +94,14 @@ impl NodeApi {
         }
     }
 
+    /// One line of a project's history of deploys.
     fn deploy_view(&self, entry: &DeployEntry, project: &Project) -> PastDeployView {
         let result = match entry.ended {
             _ if entry.revision == project.revision && project.phase.is_rolling() => "under way",
             Some(Phase::Deployed) => "done",
             Some(Phase::RolledBack) => "rolled back",
             Some(_) => "incomplete",
+            // A later deploy began before this one ended.
             None => "replaced",
         };
         PastDeployView {
@@ -121,6 +125,8 @@ impl NodeApi {
         }
     }
 
+    /// A one-off container as users see it: one run of a job, a user's command or a `pre_start`
+    /// hook.
     pub(super) fn one_off_view(&self, one_off: &OneOff, info: &ProjectInfo) -> OneOffView {
         let outcome = one_off.end.as_ref().map(|(outcome, _)| outcome);
         let (trigger, due_at_ms) = match one_off.trigger {

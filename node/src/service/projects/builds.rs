@@ -84,8 +84,8 @@ fn makes(build: &ServiceBuild, image: &ImageReference) -> bool {
     build.name.iter().chain(&build.build.tags).any(|name| name.parse().as_ref() == Ok(image))
 }
 
-/// The generation of a service's base images. It is part of the built image's tag, so a new one
-/// makes the hosts build again.
+/// The generation of a service's base images: a text that is part of the built image's tag, so a
+/// new one makes the hosts build again.
 ///
 /// `now` has the base images that this deploy has seen. `before` has those of the last deploy, and
 /// is `None` if that built nothing.
@@ -96,9 +96,11 @@ fn next_generation(
     unix_ms: u64,
 ) -> String {
     let is_forced = builds_of(request).any(|build| build.force);
+    // A base is watched if this deploy knows its content, and so did the last build, if any.
     let is_watched =
         |base: &String| now.seen.contains_key(base) && before.is_none_or(|old| old.seen.contains_key(base));
-    // Such a build would give the same image again, so not even `--build` needs to run it.
+    // A cached build on watched bases gives the same image until a base changes, so not even
+    // `--build` needs to run it.
     let is_foreseeable =
         builds_of(request).all(|build| !build.build.no_cache && build.bases.iter().all(is_watched));
 
@@ -108,12 +110,14 @@ fn next_generation(
         now.seen.iter().any(|(name, content)| before.seen.get(name).is_some_and(|old| old != content))
     });
 
+    // The time serves as a generation that no earlier build has had.
     if has_new_base || (is_forced && !is_foreseeable) {
         return unix_ms.to_string();
     }
     match before {
         Some(before) => before.generation.clone(),
-        // A host may still have the image of a project that was removed.
+        // A host may still have the image of a removed project of this name. With this hash, it
+        // reuses that image only if the bases are the same.
         None => hash(now.seen.values()),
     }
 }
@@ -139,7 +143,8 @@ struct InputSearch<'a> {
 }
 
 impl InputSearch<'_> {
-    /// What each base image of the builds contains at present, and the generation that follows.
+    /// Finds the digest or id of each base image of the builds. The result also has the generation:
+    /// the part of the built image's tag that changes when the hosts must build again.
     async fn base_images(&mut self) -> BaseImages {
         let request = self.request;
         let before = self.before.map(model::Service::setup);
@@ -160,7 +165,9 @@ impl InputSearch<'_> {
             if content.is_none() && asks_registry {
                 content = self.api.digest_in_registry(&image, self.node).await;
             }
-            // A forced build that cannot tell whether its base is newer runs, and its pull decides.
+            // If the registry does not answer for a base that is always pulled, the base stays
+            // unknown. A forced build then runs, and its pull decides. Other bases keep their last
+            // content.
             let must_know = asks_registry && always_pulls;
             if content.is_none() && !must_know {
                 content = last_built.and_then(|old| old.seen.get(&name).cloned());
@@ -204,7 +211,7 @@ impl InputSearch<'_> {
         Some(content)
     }
 
-    /// Whether the host has one of the found images, and no registry does.
+    /// Whether one of the images found so far exists only on the host, and in no registry.
     async fn needs_local_image(&self) -> bool {
         for local in &self.local_images {
             if !self.api.is_in_registry(local, self.node).await {
@@ -268,7 +275,9 @@ impl NodeApi {
         // The choice of the last deploy stays, whatever the hosts have today.
         if let Some(before) = before {
             match &before.setup().build {
+                // It pulled this tag.
                 None if before.container.unpinned().image == tag => return true,
+                // It built this tag.
                 Some(build) if !always_pulls && build.tags.contains(&tag) => return false,
                 _ => {}
             }
@@ -280,6 +289,7 @@ impl NodeApi {
         }
     }
 
+    /// The image that `node` has under this name. `None`: it has none, or does not answer.
     async fn local_image(&self, image: &ImageReference, node: NodeId) -> Option<LocalImage> {
         let found = self.resolve_on_host(node, image.clone()).await;
         let pinned = found.digest.as_ref().ok().and_then(|digest| image.with_digest(digest).ok());

@@ -15,7 +15,8 @@ use crate::service::health::problems::{Code, Problem};
 
 const WAY_OUT: &str = "remove `cache` to run a Redis container";
 
-/// The settings of the namespace for a service. `None`: the service is no cache.
+/// The settings of the cache namespace that answers in place of a service. `None`: the service is
+/// no cache. Refuses options that only make sense for containers.
 pub(super) fn settings(request: &ServiceRequest) -> Result<Option<WholeSettings>, ApiError> {
     let Some(ServiceCache { max_bytes, policy, .. }) = &request.cache else { return Ok(None) };
     let has_containers =
@@ -126,7 +127,8 @@ impl NodeApi {
         ring.groups().any(|group| self.router.members(group).len() < REDUNDANT_REPLICAS)
     }
 
-    /// Where the Redis container of `service` has kept data, in words.
+    /// Where the Redis container of `service` has kept data, in words. `None`: no such data is
+    /// known, so a cache can replace the container without loss.
     async fn former_data(
         &self,
         service: &str,
@@ -136,9 +138,9 @@ impl NodeApi {
     ) -> Result<Option<String>, ApiError> {
         if let Some(project) = known
             && let Some(before) = project.service(service)
-            && let Some((pin, _)) = project.data_of(before).pop()
+            && let Some((volume_or_folder, _)) = project.data_of(before).pop()
         {
-            return Ok(Some(format!("the {pin}")));
+            return Ok(Some(format!("the {volume_or_folder}")));
         }
         if let Some(path) = asked.folders.first() {
             return Ok(Some(format!("the folder {path}")));

@@ -101,8 +101,10 @@ fn needs_proxy_for_names(service: &Service, all: &[Service]) -> bool {
     let may_use = |other: &Service| {
         !files.is_empty() || depends_on(service, other) || aliases(other).any(|alias| mentions(alias))
     };
+    // A spread service is placed on its own, so it may run on another host than the rest.
     let may_be_apart = service.is_spread(all) || all.iter().filter(|other| other.is_spread(all)).any(may_use);
     let uses_cache = all.iter().filter(|other| other.cache.is_some()).any(may_use);
+    // A name such as `SERVICE.PROJECT.internal` always needs the proxy.
     (all.len() > 1 && may_be_apart) || uses_cache || mentions(".internal")
 }
 
@@ -149,6 +151,7 @@ fn changed_variables(old: &ContainerSpec, new: &ContainerSpec) -> BTreeSet<Strin
 
 /// What differs between an old container and those that a service will get, in words.
 fn container_differences(old: &ContainerSpec, service: &Service) -> Vec<String> {
+    // Only the container of a service has a setup to compare.
     let Some(old_setup) = old.service.as_deref() else { return Vec::new() };
     let new = &service.container;
     let new_setup = service.setup();
@@ -204,6 +207,7 @@ fn service_differences(old: &Service, new: &Service) -> Vec<String> {
 }
 
 /// What a deploy does to each service that it includes. `services` must be in dependency order.
+/// `known` is the project before the deploy.
 pub(super) fn changes_of(services: &[Service], known: Option<&ProjectInfo>) -> Vec<ServiceChangeView> {
     let mut all: Vec<ServiceChangeView> = Vec::new();
     for service in services.iter().filter(|service| !service.setup().compose.is_left_alone) {
@@ -211,8 +215,9 @@ pub(super) fn changes_of(services: &[Service], known: Option<&ProjectInfo>) -> V
 
         // With `restart: true` in `depends_on`, the update of another service restarts this one.
         let keeps_containers = matches!(view.change, ServiceChange::Unchanged | ServiceChange::Adjusted);
-        let is_job = known.is_some_and(|info| info.project.is_job(&service.name));
-        if keeps_containers && !is_job {
+        // Others wait for such a service to complete. It runs once, and is not restarted.
+        let runs_to_completion = known.is_some_and(|info| info.project.is_job(&service.name));
+        if keeps_containers && !runs_to_completion {
             let updated = all.iter().filter(|earlier| earlier.change == ServiceChange::Updated);
             for cause in updated.filter(|earlier| service.ties.restarts_with.contains(&earlier.service)) {
                 view.change = ServiceChange::Adjusted;
@@ -224,9 +229,11 @@ pub(super) fn changes_of(services: &[Service], known: Option<&ProjectInfo>) -> V
     all
 }
 
-/// The container of another version that a service replaces. Existing containers count before the
-/// record, since a restore or a failure may have left others than the record has.
+/// The container of another version that the service `new` replaces. `None`: there is none.
+/// Existing containers count before the project's record, since a restore or a failure may have
+/// left others than the record has.
 fn outdated_container<'a>(new: &'a Service, info: &'a ProjectInfo) -> Option<&'a ContainerSpec> {
+    // A scheduled or on-demand job has no lasting containers, so only the record counts for it.
     if !new.is_on_demand() {
         for run in info.runs_of(&new.name).rev() {
             let container = &run.spec.container;
@@ -250,6 +257,8 @@ fn new_service_detail(service: &Service) -> String {
     }
 }
 
+/// What a deploy does to one service. *Updated* means new containers, and *adjusted* means that
+/// only settings outside the containers change.
 fn change_of(new: &Service, known: Option<&ProjectInfo>) -> ServiceChangeView {
     let before = known.and_then(|info| info.project.service(&new.name));
     let outdated = known.and_then(|info| outdated_container(new, info));

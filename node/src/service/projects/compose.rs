@@ -21,6 +21,7 @@ fn compose_labels(service: &model::Service, project: &ComposeProject) -> BTreeMa
             model::Condition::Healthy => "service_healthy",
             model::Condition::Completed => "service_completed_successfully",
         };
+        // Compose's format is `SERVICE:CONDITION:RESTART`.
         dependencies.push(format!("{name}:{condition}:false"));
     }
     let labels = [
@@ -64,6 +65,7 @@ pub(super) fn add_compose_setup(
 
     let separator = if project.old_names { "_" } else { "-" };
     let name_prefix = format!("{}{separator}{}{separator}", setup.project, setup.service);
+    // How long a tag keeps its image. With 0, every deploy asks the registry.
     let pull_after_ms = match request.container.options.get("pull") {
         // The host's image never gets too old.
         Some(policy) if *policy == ["missing"] => u64::MAX,
@@ -81,6 +83,7 @@ pub(super) fn add_compose_setup(
         copied: copied_secrets.map(|secret| secret.target.clone()).collect(),
         restarts_max: if request.restart == ServiceRestart::OnFailure { request.restarts_max } else { None },
         pull_after_ms,
+        // The other fields keep their values, such as what the builds depend on.
         ..std::mem::take(&mut *setup.compose)
     };
 }

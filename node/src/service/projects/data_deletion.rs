@@ -82,17 +82,18 @@ fn is_named_volume(item: &DataItem) -> bool {
 
 /// Why `down --volumes` must not delete a piece of the project's present data. `None`: it may.
 fn why_to_keep(project: &Project, item: &DataItem) -> Option<&'static str> {
+    // A restore or a move puts the data into a volume with another name than the user gave.
     let has_given_name = item.given == item.on_engine;
     match item.kind {
         DataKind::HostPath => Some("it is your own"),
         // The host removes only its link to the user's folder.
         DataKind::Folder(_) => None,
-        // After a restore, a volume of the fleet has its present data.
+        // It also stays if a restore has put its present data into a volume of the fleet.
         DataKind::External => Some("it is external"),
         // Only the fleet knows the name of a volume that a restore or a move has made.
         _ if !has_given_name => None,
         _ if project.removal.is_handed_back => Some("it was handed back to Compose"),
-        // It may have been external.
+        // An earlier compose file may have declared it as external.
         DataKind::Volume if !item.is_used => Some("the last deploy has not used it"),
         DataKind::Volume | DataKind::Anonymous { .. } => None,
     }
@@ -132,6 +133,8 @@ fn candidates(project: &Project, session: &Session) -> Candidates {
     for generation in &session.generations.retained {
         let Some(home) = generation.home else { continue };
         for (given, volume) in &generation.volumes {
+            // The fleet did not choose this name, so the volume may have existed before the
+            // project.
             let may_be_users = given == volume && volume_folder(volume).is_none();
             all.insert(HostVolume::new(home, volume), replaced(volume, may_be_users.then_some(MAY_BE_USERS)));
         }
@@ -141,6 +144,7 @@ fn candidates(project: &Project, session: &Session) -> Candidates {
     for old in &session.retained {
         let is_external = named(&old.volume).is_some_and(|item| item.kind == DataKind::External);
         let why = is_external.then_some("it is external");
+        // Planted bug: the volumes that a restore or a move has replaced are not deleted.
         longshore_core::mutant!("delete-only-the-present-generation" => {
             all.remove(&HostVolume::new(old.node, &old.volume));
             continue;
@@ -148,6 +152,7 @@ fn candidates(project: &Project, session: &Session) -> Candidates {
         all.insert(HostVolume::new(old.node, &old.volume), replaced(&old.volume, why));
     }
 
+    // The present data.
     for item in &items {
         let present = Candidate {
             description: Some(item.to_string()),
@@ -179,6 +184,7 @@ fn still_needed(project: &Project, session: &Session, all: &Candidates) -> Vec<S
     let is_needed = |item: &DataItem| {
         let candidate = all.get(&HostVolume::new(item.node, &item.on_engine));
         let stays = candidate.is_some_and(|candidate| candidate.kept_because.is_some());
+        // The compose file alone leads neither to a renamed volume nor to a host's folder.
         let is_hidden = item.given != item.on_engine || matches!(item.kind, DataKind::Folder(_));
         stays && is_hidden
     };
@@ -202,7 +208,8 @@ fn data_summary(project: &Project, session: &Session) -> ProjectData {
 }
 
 impl NodeApi {
-    /// The records of a project, with the latest writes of its containers.
+    /// The records of a project and of its session, which has its backups and volume names. First
+    /// the host reports which folders and anonymous volumes the containers have written to.
     async fn records_with_writes(&self, project: &Project) -> Result<(Project, Session), ApiError> {
         let name = &project.name;
         let mut project = project.clone();
@@ -214,8 +221,8 @@ impl NodeApi {
         Ok((project, session.unwrap_or_else(|| Session::named(name.clone()))))
     }
 
-    /// Like [`Self::to_change`], for a command that gives up the project's data. Refuses while a
-    /// restore or another job could still use that data.
+    /// Checks that the client has the permissions `needs` to delete the project's data or hand it
+    /// back to Compose. Refuses while a restore or another data job could still use that data.
     pub(super) async fn to_give_up_data(
         &self,
         name: &str,
@@ -224,6 +231,8 @@ impl NodeApi {
         let (api, info) = self.to_change(name, needs).await?;
         api.require_format(FormatLevel::V0_29).await?;
         let (project, session) = api.records_with_writes(&info.project).await?;
+        // Any data job but a backup may replace the volumes. A backup counts only once the project
+        // is down: until then, the callers only show a plan or refuse.
         if session.is_switching() || (session.job.is_some() && project.is_down()) {
             return Err(session_error(&project.name, SessionError::Busy));
         }
@@ -252,6 +261,8 @@ impl NodeApi {
         let mut data = data_summary(&project, &session);
         for item in project.data_items(&session) {
             let mut place = self.data_place(item.to_string(), item.node, item.on_engine.clone());
+            // Whether the data is elsewhere than the compose file suggests. For a folder, the
+            // host's answer below decides.
             place.is_renamed = match item.kind {
                 DataKind::Anonymous { .. } | DataKind::Folder(_) => true,
                 _ => item.given != item.on_engine,
@@ -305,6 +316,7 @@ impl NodeApi {
         if request.keeps_folders {
             spare_folders(&project, &mut all);
         }
+        // A node that has left the fleet cannot be asked to delete anything.
         all.retain(|place, _| api.work.points.is_member(place.node));
         let nodes = BTreeSet::from_iter(all.keys().map(|place| place.node));
         api.permit_nodes(Permission::Restore, Some(name), nodes.clone()).await?;
@@ -326,7 +338,9 @@ impl NodeApi {
 
         if !request.dry_run {
             let leaves_data = !report.kept.is_empty();
+            // The project's name stays reserved for its owner if something is left under it.
             Box::pin(api.keep_owner(&project, leaves_data)).await?;
+            // A later project must not use the names that an absent host will still delete.
             let renamed = report.deleted_later.difference(&report.kept).cloned().collect();
             let parting = Parting::Deleted { away, renamed, kept: still_needed(&project, &session, &all) };
             Box::pin(api.record_parting(&project, parting)).await?;
@@ -359,7 +373,8 @@ impl NodeApi {
         Ok(())
     }
 
-    /// Deletes the candidates that have no reason to stay, one after the other.
+    /// Deletes the candidates that have no reason to stay, one after the other, and reports what
+    /// has become of each. Those on the hosts that are `away` are deleted when these are back.
     async fn delete_candidates(
         &self,
         project: &Project,
@@ -394,6 +409,7 @@ impl NodeApi {
                 Fate::Deleted { location } => (location, None),
                 Fate::Kept { location, why } => (location, Some(why)),
             };
+            // A host's copy of the user's files has no description, and is not listed.
             let Some(description) = candidate.description.clone() else { continue };
             let mut shown = self.data_place(description, place.node, location);
             shown.kept_because = kept_because;
@@ -402,7 +418,8 @@ impl NodeApi {
         Ok(report)
     }
 
-    /// Asks the host where a candidate is that stays for the reason `why`.
+    /// Asks the host for the location of a candidate that is not deleted, for the reason `why`.
+    /// Returns `Fate::Missing` for a replaced volume that no longer exists.
     async fn locate_kept(&self, place: &HostVolume, candidate: &Candidate, why: String) -> Fate {
         let HostVolume { node, volume } = place;
         if place.is_folder()

@@ -44,6 +44,7 @@ fn renamed_services(known: &Project, new: &Deployment) -> Vec<String> {
         // A new service with the same image is probably the old one under another name.
         let Some(successor) = new.services.iter().find(is_successor) else { continue };
         for store in &old.setup().data.stores {
+            // A store is a mount with data. `Spot::Volume` means an anonymous volume.
             if matches!(store.spot, Spot::Volume(_)) && successor.container.has_spot(&store.spot) {
                 notes.push(format!(
                     "{} begins without the data that {} has in {}; to keep it, mount the volume {} there",
@@ -91,7 +92,8 @@ impl NodeApi {
         fresh_volumes: &[FreshVolume],
     ) -> Vec<String> {
         let project = &known.name;
-        // After `down` no service uses any data, so all data on record counts.
+        // A pin is a volume or folder with data on one host. After `down` no service uses any, so
+        // all data on record counts.
         let before = if known.services.is_empty() { known.data.clone() } else { known.pins() };
         let after: BTreeSet<Pin> = new.services.iter().flat_map(model::Service::lasting_pins).collect();
         let still_mounted = paths_with_backup_setting(&new.services);

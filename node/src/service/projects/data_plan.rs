@@ -64,7 +64,8 @@ pub(super) fn share_sources(requested: &[model::Service], left_alone: &mut [mode
     }
 }
 
-/// Gives `source` to each service with a mount inside it that has no source yet.
+/// Gives `source`, a folder with the user's files for it, to each service that mounts a path inside
+/// that folder and has no source for that mount yet.
 fn give_source(services: &mut [model::Service], source: &FolderSource) {
     for service in services {
         let Some(setup) = service.container.service.as_deref_mut() else { continue };
@@ -78,7 +79,8 @@ fn give_source(services: &mut [model::Service], source: &FolderSource) {
     }
 }
 
-/// What a writable folder means for a service with several containers.
+/// A note on what a writable folder means for a service with several containers. `None`: it has at
+/// most one container, or no such folder.
 fn note_on_shared_folder(service: &model::Service, all: &[model::Service]) -> Option<String> {
     if !matches!(service.copies, Copies::Replicas(2..) | Copies::Global) {
         return None;
@@ -129,8 +131,9 @@ impl DataPlan<'_> {
         }
     }
 
-    /// Refuses a change after which a service still mounts a spot with data, but would start
-    /// without that data, as when it gets more containers.
+    /// Refuses a change after which a service still mounts a *spot* (an anonymous volume or a
+    /// writable folder) with data, but would start without that data, as when it gets more
+    /// containers.
     fn refuse_lost_stores(&self, services: &[model::Service]) -> Result<(), ApiError> {
         let Some(known) = self.known else { return Ok(()) };
         for new in services {
@@ -174,6 +177,7 @@ impl DataPlan<'_> {
     /// Refuses a host path inside or around one that a restore has replaced. The restored data is
     /// elsewhere, and the path itself still has what it had before.
     fn refuse_replaced_path(&self, folder: &DeployFolder) -> Result<(), ApiError> {
+        // The session lists only the volumes that were replaced. A folder has a volume name too.
         let replaced_volumes = self.session.iter().flat_map(|session| session.volumes.keys());
         for volume in replaced_volumes {
             let Some((_, path)) = volume_folder(volume) else { continue };
@@ -189,19 +193,20 @@ impl DataPlan<'_> {
 }
 
 impl NodeApi {
-    /// Asks the project's host to report the spots that containers have written to. Without that,
-    /// the record may be some seconds behind.
+    /// Asks the project's host to report the anonymous volumes and folders that containers have
+    /// written to. Without that, the record may be some seconds behind. Ignores failures.
     pub(in crate::service) async fn tend_project(&self, name: &SessionId) {
         let Ok(Some(info)) = self.router.project(name).await else { return };
         let Some(home) = info.project.home else { return };
-        if self.core.is_alive(home) && !info.has_job && self.core.formats.agreed() >= FormatLevel::V0_15 {
+        let has_data_job = info.has_job;
+        if self.core.is_alive(home) && !has_data_job && self.core.formats.agreed() >= FormatLevel::V0_15 {
             let stops_containers = false;
             Box::pin(self.work.projects.tend(home, name, stops_containers)).await;
         }
     }
 
-    /// Gives the services the folders of the request, and their stores. `services` must be in the
-    /// order of the request.
+    /// Gives the services the folders of the request, and tells them which of their mounts have
+    /// data (their *stores*). `services` must be in the order of the request.
     pub(super) async fn plan_data<'a>(
         &self,
         name: &'a SessionId,
@@ -250,7 +255,8 @@ impl NodeApi {
         self.work.projects.sees(path, identity).await
     }
 
-    /// Checks a folder of the request, and turns it into a source. `check_host` completes that.
+    /// Checks a folder of the request, and turns it into a source: what a host needs to fill and
+    /// mount that folder. `check_host` completes the source.
     async fn read_source(
         &self,
         plan: &DataPlan<'_>,
@@ -272,6 +278,8 @@ impl NodeApi {
         let only_adds = has_begun_in_place && has_files_of_commit && self.router.knows(FormatLevel::V0_26);
         let is_data = folder.is_data || (has_begun_in_place && !only_adds);
 
+        // The node and path at which containers could use the folder itself. `None`: they get a
+        // copy.
         let in_place = if is_host_path(folder) {
             // The path is meant on whichever host runs the project, so it names no node.
             Some((NodeId(0), folder.local.clone()))
@@ -285,6 +293,7 @@ impl NodeApi {
             is_file: folder.is_file,
             is_data,
             archive,
+            // Whether a change of the files replaces the containers.
             is_versioned: !folder.is_empty && !is_data,
             only_adds: only_adds.into(),
             in_place,

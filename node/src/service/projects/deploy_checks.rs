@@ -85,7 +85,8 @@ pub(super) fn check_pinned(services: &[model::Service], must_pin: &BTreeSet<Stri
 }
 
 impl NodeApi {
-    /// Asks the policy about the builds and the container of each service.
+    /// Asks the policy about the builds and the container of each service, and fails at the first
+    /// refusal. Returns the last decision, and the services whose images need a digest.
     pub(in crate::service) async fn authorize_services(
         &self,
         name: &SessionId,
@@ -112,6 +113,8 @@ impl NodeApi {
             let run =
                 RunSpec { container: service.container.clone(), name: None, copies: 1, upkeep: Upkeep::Keep };
             authorization.policy = self.authorize(&OperationKind::Run(Box::new(run)), name).await?;
+            // `pins` lists the images of this one request that need a digest. `must_pin` replaces
+            // it.
             let wants_digest = !std::mem::take(&mut authorization.policy.pins).is_empty();
             let is_pulled = service.setup().build.is_none() && !has_only_caches;
             if wants_digest && is_pulled {

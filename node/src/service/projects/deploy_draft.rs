@@ -129,12 +129,13 @@ impl NodeApi {
         }
 
         let mut reply = draft.describe(name_notes, data);
+        // A recovery point begins instead of the deploy, and the reply tells the client about it.
         if may_change
             && draft.needs_point
             && let Some(info) = draft.info
         {
             match self.begin_point_before_update(info).await {
-                Ok(job) => reply.point_job = job,
+                Ok(data_job) => reply.point_job = data_job,
                 Err(error) => reply.point_error = Some(error.message),
             }
         }
@@ -154,9 +155,11 @@ impl<'a> DeployDraft<'a> {
         let info = all.iter().find(|info| info.project.name == *name);
         let known = info.map(|info| &*info.project);
         let deployment = Deployment {
+            // The log refuses the deploy if the project has another revision by then. 0: it is new.
             after: known.map_or(0, |project| project.revision),
             origin: order.request.origin.clone(),
             secrets_revision,
+            // Every new deploy uses the formats and the rules that release 0.15.0 has introduced.
             is_of_0_15: true.into(),
             ..Deployment::default()
         };
@@ -205,12 +208,14 @@ impl<'a> DeployDraft<'a> {
     /// Who deploys, and from which commit. The project's history shows it.
     fn provenance(&self) -> Result<Provenance, ApiError> {
         let GitCheckout { repository, commit } = self.request.git.clone().unwrap_or_default();
+        // A trailing `+` marks uncommitted changes. An empty text, for no commit, passes too.
         let is_hex = commit.trim_end_matches('+').bytes().all(|byte| byte.is_ascii_hexdigit());
         let is_commit = is_hex && commit.len() <= COMMIT_BYTES_MAX;
         if !is_commit || repository.as_ref().is_some_and(|url| url.len() > REPOSITORY_BYTES_MAX) {
             return Err(invalid("`git` needs the hash of a commit, and a repository of at most 4 KiB"));
         }
 
+        // Only the fleet's own client, which follows a repository, has `api.commit`.
         let cause = match &self.api.commit {
             Some(followed) => Cause::Git { stamp: followed.stamp },
             None => Cause::File,
@@ -225,7 +230,9 @@ impl<'a> DeployDraft<'a> {
         let is_same_repository =
             provenance.repository.is_some() && known.daily.repository == provenance.repository;
         let is_same_origin = known.origin == self.request.origin || is_same_repository;
-        let may_replace = self.request.take_over || self.api.commit.is_some();
+        // For the commits of a followed repository, `follow_source` has checked the origin.
+        let is_automatic = self.api.commit.is_some();
+        let may_replace = self.request.take_over || is_automatic;
         if is_same_origin || may_replace || known.services.is_empty() {
             return Ok(());
         }
@@ -240,7 +247,9 @@ impl<'a> DeployDraft<'a> {
         ))
     }
 
-    /// Reads the services of the request, and applies the client's limits to them.
+    /// Reads the services of the request, and applies the client's limits to them. A *confined*
+    /// client lacks the permission `host`, so its services must not reach a host or what others
+    /// own.
     async fn permitted_services(&self) -> Result<Vec<model::Service>, ApiError> {
         let Self { api, name, request, deployer, all, known, .. } = *self;
         let mut services = api.read_services(name, request, known).await?;
@@ -309,10 +318,11 @@ impl<'a> DeployDraft<'a> {
             likely_host = host;
         }
         let me = api.core.me;
-        let is_free =
+        // Nothing has chosen a host, no data was found on one, and the client may use any node.
+        let may_run_anywhere =
             deployment.home.is_none() && deployment.found.is_empty() && self.deployer.labels.is_empty();
         let is_ready_here = is_ready(&api.work.projects.hosts(), me);
-        if is_free && is_ready_here && plan.prefers_this_host() {
+        if may_run_anywhere && is_ready_here && plan.prefers_this_host() {
             deployment.home = Some(me);
             likely_host = me;
         }
@@ -363,8 +373,9 @@ impl<'a> DeployDraft<'a> {
         Ok(())
     }
 
-    /// Decides whether a recovery point must come first, because a service with data gets a newer
-    /// image of its tag. Returns a note about such a service.
+    /// Sets `needs_point` if a recovery point must come first, because a service with data gets a
+    /// newer image of its tag. Returns a note about that service. `None`: there is no such service,
+    /// or the client has not asked for a point first.
     async fn handle_moved_tags(&mut self) -> Option<String> {
         let info = self.info?;
         // This comes first: a digest that differs only on other platforms needs no point.
@@ -389,6 +400,8 @@ impl<'a> DeployDraft<'a> {
         let requested_count = services.len();
         self.omitted = compose::keep_omitted(&mut services, self.request, self.known);
 
+        // `keep_omitted` has appended the services of the last deploy that the request does not
+        // name.
         let (requested, kept) = services.split_at_mut(requested_count);
         share_sources(requested, kept);
         self.api.release_platforms(kept);
@@ -436,6 +449,7 @@ impl<'a> DeployDraft<'a> {
     async fn check_data(&mut self) -> Result<DataFindings, ApiError> {
         let Self { api, name, order, request, info, known, .. } = *self;
         let file_settings = order.settings.as_ref();
+        // The values of the session's keys are read only if the file declares some.
         let with_values = file_settings.is_some_and(|settings| !settings.state.is_empty());
         let session = api.session_or_blank(name, with_values).await?;
 
@@ -450,8 +464,9 @@ impl<'a> DeployDraft<'a> {
         Ok(DataFindings { session, settings, fresh_volumes, recovery_notes, data_notes })
     }
 
-    /// Records what must hold before the first new container starts: the owner of its image, the
-    /// pins on the last backups, and the backup settings.
+    /// Records what must hold before the first new container starts: who owns the built images,
+    /// that the last backups of volumes which start without their data do not expire, and the
+    /// backup settings.
     async fn prepare_records(&self, data: &DataFindings) -> Result<(), ApiError> {
         Box::pin(self.api.claim_images_of(self.name, &self.deployment.services, self.known)).await?;
         self.api.pin_last_points(self.name, &data.fresh_volumes).await?;

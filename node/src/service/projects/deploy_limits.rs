@@ -128,7 +128,8 @@ struct HostAccess {
     key: String,
 }
 
-/// The first service of a project that can reach its host.
+/// The first service of a project that can reach its host. Services that a client without the
+/// permission `host` has deployed are marked as confined, and have passed this check then.
 fn host_access(project: &Project, policy: &ActivePolicy) -> Option<HostAccess> {
     let all: Vec<model::Service> = project.all_services().cloned().collect();
     all.iter().filter(|service| !service.container.is_confined()).find_map(|service| {
@@ -159,11 +160,13 @@ fn separate_build_caches(service: &mut model::Service) {
 
 impl NodeApi {
     /// The client's limits for a project. Of several roles, the one that allows most nodes counts.
+    /// Fails if the client may use no node.
     pub(super) fn deployer(&self, name: &SessionId) -> Result<Deployer, ApiError> {
         let rights = &self.caller.rights;
         let session = name.as_str();
         let of_roles = rights.node_labels(Permission::Run, session);
         let best = of_roles.into_iter().max_by_key(|labels| self.count_nodes_with(labels));
+        // A role without labels allows every node.
         let Some(labels) = best.filter(|labels| labels.is_empty() || self.count_nodes_with(labels) > 0)
         else {
             let error =
@@ -205,6 +208,7 @@ impl NodeApi {
             if has_owner {
                 service.container.labels.insert(ACTOR_LABEL.to_owned(), owner.clone());
             }
+            // Only a client without the permission `host` has limits.
             if let Some(limits) = deployer.limits {
                 service.container.confine(limits);
                 separate_build_caches(service);
@@ -230,7 +234,8 @@ impl NodeApi {
         Err(self.refuse_in(&project.name, &Refusal::confined(reason, hint)).await)
     }
 
-    /// Refuses services that could reach a host, or what belongs to others.
+    /// Refuses services that could reach a host, or what belongs to others. `all` has the projects
+    /// of the fleet.
     pub(super) async fn confine_services(
         &self,
         name: &SessionId,
@@ -257,9 +262,9 @@ impl NodeApi {
             used_by_all.extend(used.clone());
         }
         if let Some((resource, foreign, refusal)) = self.first_foreign(&used_by_all, name, &policy).await? {
-            let user =
+            let culprit =
                 used_by_each.iter().position(|used| used.resources().any(|one| one == (resource, &foreign)));
-            let service = &services[user.unwrap_or(0)];
+            let service = &services[culprit.unwrap_or(0)];
             return Err(self.refuse_key(name, service, (format!("{resource}s"), refusal)).await);
         }
         self.check_external_networks(name, services, &policy).await
@@ -279,6 +284,7 @@ impl NodeApi {
             return Ok(());
         }
 
+        // The rest is for a client without the permission `host`.
         if deployment.take_over.is_some() {
             let reason = format!("the deploy would replace the containers with which Compose runs {name}");
             let refusal = Refusal::confined(reason, "let an admin deploy it first");
@@ -303,6 +309,7 @@ impl NodeApi {
         services: &[model::Service],
         policy: &ActivePolicy,
     ) -> Result<(), ApiError> {
+        // Only a role that is limited to some projects is kept from the networks of others.
         if !self.owner_limits(name).by_session {
             return Ok(());
         }
@@ -322,8 +329,8 @@ impl NodeApi {
         Ok(())
     }
 
-    /// Refuses ports and secrets of the fleet that are not meant for the project. It keeps those
-    /// that its present services have, since an admin may have deployed these.
+    /// Refuses ports and secrets of the fleet that are not meant for the project. Allows those that
+    /// its present services have, since an admin may have deployed these.
     fn check_ports_and_secrets(
         &self,
         name: &SessionId,

@@ -72,6 +72,7 @@ impl NodeApi {
     }
 
     /// Checks the client's permissions, and that all nodes know the features that the request uses.
+    /// Returns the client's limits. It is *confined* if it lacks the permission `host`.
     async fn admit_deploy(
         &self,
         name: &SessionId,
@@ -79,6 +80,7 @@ impl NodeApi {
     ) -> Result<Deployer, ApiError> {
         self.permit_in(Permission::Run, name).await?;
         let deployer = self.deployer(name)?;
+        // The fleet itself deploys a commit of a followed repository.
         if let Some(commit) = &self.commit {
             commit.complete(name, request)?;
         }
@@ -116,6 +118,7 @@ impl NodeApi {
             isolation_known.map_err(group_error)?;
         }
 
+        // `routine` has the settings for jobs, `pre_start` hooks, timeouts and updates.
         if request.services.iter().any(|service| service.routine != ServiceRoutine::default()) {
             self.require_format(FormatLevel::V0_18).await?;
         }

@@ -37,12 +37,13 @@ fn is_confined(project: &Project) -> bool {
 }
 
 impl NodeApi {
-    /// Finds what has replaced the user's folder `path`, and checks that the client may use its
-    /// host.
+    /// Finds the folder that a restore or a move has put in the place of the user's folder `path`,
+    /// and checks that the client may use its host. Fails if there is no such folder.
     async fn replacement(&self, project: &Project, path: &str) -> Result<Replacement, ApiError> {
         let name = &project.name;
         let unknown =
             || ApiError::new(ErrorCode::NotFound, format!("{name} has not left the folder {path:?}"));
+        // Only a folder whose first data was written into the user's own one can be detached.
         if !project.stores.began_in_place.contains(path) || !self.router.knows(FormatLevel::V0_26) {
             return Err(unknown());
         }
@@ -61,6 +62,7 @@ impl NodeApi {
     }
 
     /// Tells the client which files it must send, and whether the data can return to its folder.
+    /// That folder is *detached*: since a restore or a move, the containers use another one.
     pub(super) async fn compare_detached(
         &self,
         project: &Project,
@@ -77,6 +79,7 @@ impl NodeApi {
         }
 
         let may_use_host = !self.deployer(&project.name)?.is_confined() && !is_confined(project);
+        // The data and the client's folder must both be on this node's host.
         let can_return = match &query.checkout {
             Some(Checkout { path, identity }) if node == self.core.me && may_use_host => {
                 self.work.projects.sees(path, identity).await
@@ -98,12 +101,15 @@ impl NodeApi {
         files: FolderFiles,
     ) -> Result<(), ApiError> {
         let Replacement { session, node, on_engine, record } = self.replacement(project, &files.path).await?;
+        // A restore or a move may be about to replace the folder again.
         if session.is_switching() {
             return Err(session_error(&project.name, SessionError::Busy));
         }
 
         if let Some(digest) = &files.archive {
             let archive = self.context_named(digest).await?;
+            // When the containers left the user's folder. Without a record, 0 puts all changes
+            // after it.
             let detached_ms = record.map_or(0, |record| record.detached_ms);
             let conflicts = if files.dry_run {
                 self.work.projects.compare_files(node, on_engine.clone(), archive, detached_ms).await

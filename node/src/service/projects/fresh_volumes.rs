@@ -61,11 +61,13 @@ fn host_of(new: &Deployment, known: Option<&Project>) -> Option<NodeId> {
     }
     let recorded =
         known.and_then(|project| new.services.iter().flat_map(|service| project.data_of(service)).next());
+    // Data decides first: that on the project's record, then that which this deploy has found.
     let with_data = recorded.as_ref().or(new.found.first()).map(|(_, node)| *node);
     with_data.or(new.home).or(known.and_then(|project| project.home))
 }
 
-/// What the client has seen in those of its folders that a deploy uses in place.
+/// Whether the client has seen files in those of its own folders that the containers will mount
+/// directly, by the volume names of these folders.
 fn seen_by_client(session: &Session, new: &Deployment, folders: &[DeployFolder]) -> BTreeMap<String, Found> {
     let mut seen = BTreeMap::new();
     for source in new.services.iter().flat_map(|service| &service.setup().data.sources) {
@@ -91,14 +93,17 @@ fn candidates(
     folders: &[DeployFolder],
 ) -> Vec<Candidate> {
     let session = &info.session;
-    let running = new.services.iter().filter(|service| service.needs_image());
-    let mut volumes: BTreeSet<&str> = running.flat_map(|service| service.container.named_volumes()).collect();
+    // A service with no replicas starts no container, unless it is a job.
+    let may_run = new.services.iter().filter(|service| service.needs_image());
+    let mut volumes: BTreeSet<&str> = may_run.flat_map(|service| service.container.named_volumes()).collect();
     if known.is_none() {
-        // Only the points still know the anonymous volumes and folders of a forgotten project.
+        // Only the recovery points still know the anonymous volumes and folders of a forgotten
+        // project. `covered` has the volumes of the newest point.
         volumes.extend(session.covered.keys().map(String::as_str));
     }
     let is_deployed = known.is_some_and(|project| !project.services.is_empty());
     if is_deployed && !new.abandons_data {
+        // These keep their data: a host refuses to start a running project without it.
         for in_use in info.volumes() {
             volumes.remove(session.given_name(&in_use));
         }
@@ -136,6 +141,7 @@ impl NodeApi {
             now: Default::default(),
         });
         let hosts = self.work.projects.hosts().states.keys().copied().collect::<Vec<_>>();
+        // In a fleet of one host, the host is known even before the project is placed.
         let host = if let [only] = hosts[..] { Some(only) } else { host_of(new, known) };
         Ok(self.find_fresh_volumes(&info.session, candidates(&info, known, new, folders), host).await)
     }
@@ -173,7 +179,8 @@ impl NodeApi {
         self.pin_last_points(name, &fresh).await
     }
 
-    /// Asks `host` about the candidates, and returns those whose data it does not have.
+    /// Asks `host` about the candidates, and returns those that would start there without their
+    /// former data. `host` is `None` if it is not chosen yet.
     async fn find_fresh_volumes(
         &self,
         session: &Session,
@@ -192,6 +199,7 @@ impl NodeApi {
 
         let mut fresh = Vec::new();
         for (at, Candidate { volume, was_on, seen_by_client }) in candidates.into_iter().enumerate() {
+            // `None`: neither the client nor the host could tell what is in the volume.
             let found = seen_by_client.or(on_host.get(at).copied());
             let Some(what) = self.describe_fresh_start(was_on, host, found) else { continue };
             let last_point = self.last_point_with_files(session, &volume).await;
@@ -212,8 +220,9 @@ impl NodeApi {
         filled.is_none_or(|names| names.iter().any(|name| name == volume)).then_some(point.id)
     }
 
-    /// The backup target of a point that no member has. After a rebuild, the points of a project
-    /// that was down are only there.
+    /// The backup target from which a recovery point must be fetched. `None`: a member of the fleet
+    /// has the point, or there is no target. After a rebuild of the fleet, the points of a project
+    /// that was down are only at the target.
     fn only_target_of(&self, session: &Session, id: PointId) -> Option<String> {
         if session.point(id)?.complete().any(|node| self.work.points.is_member(node)) {
             return None;
@@ -221,8 +230,9 @@ impl NodeApi {
         session.backup.copy.as_ref().map(|copy| copy.target.clone())
     }
 
-    /// Says why a volume that `was_on` one node starts without its data on `host`, where `found` is
-    /// what it contains. `None`: the volume goes on with its data.
+    /// Says why a volume that `was_on` one node starts without its data on `host`. `found` is what
+    /// it contains there, or `None` if that is unknown. Returns `None` if the volume keeps its
+    /// data.
     fn describe_fresh_start(
         &self,
         was_on: Option<NodeId>,
@@ -243,8 +253,8 @@ impl NodeApi {
         }
     }
 
-    /// Pins the last backup of each volume. Call it before the new containers are on record, since
-    /// their first recovery point is due at once.
+    /// Pins the last backup of each volume, so that it does not expire. Call it before the new
+    /// containers are on record, since their first recovery point is due at once.
     pub(super) async fn pin_last_points(
         &self,
         name: &SessionId,

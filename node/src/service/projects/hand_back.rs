@@ -15,7 +15,7 @@ use crate::points::{Failure, Order, Parcel, Plan, Stage};
 use crate::service::NodeApi;
 
 impl NodeApi {
-    /// One volume or folder of the plan, as the client sees it.
+    /// One volume or folder that is handed back to Compose, as the client sees it.
     fn item_of(&self, parcel: &Parcel) -> HandBackItem {
         let mut item = HandBackItem::default();
         item.data = parcel.item.to_string();
@@ -24,6 +24,7 @@ impl NodeApi {
         item.set_aside.clone_from(&parcel.set_aside);
         match &parcel.item.kind {
             DataKind::Folder(written) => {
+                // The client copies a folder itself, to its path as the compose file has it.
                 item.destination.clone_from(written);
                 let folder = item.folder.insert(FolderToCopy::default());
                 folder.source.clone_from(&parcel.source);
@@ -48,7 +49,8 @@ impl NodeApi {
         view.objections.clone_from(&plan.objections);
     }
 
-    /// Explains a failure. If a host with the data is away, that is the likely cause.
+    /// Explains why the data could not be handed back to Compose. If a host with the data is away,
+    /// that is the likely cause.
     fn hand_back_error(&self, order: &Order, failure: &Failure) -> ApiError {
         let Order { project, session, .. } = order;
         let name = &project.name;
@@ -78,6 +80,8 @@ impl NodeApi {
         conflict(format!("cannot hand {name} back: its data is on {host}, which does not respond"), hint)
     }
 
+    /// Takes one step of returning a project's data to Docker Compose on this node's host: `Check`
+    /// shows the plan, `Copy` begins it, `Progress` follows it, and `Finish` completes it.
     pub(super) async fn take_hand_back_step(
         &self,
         name: &str,
@@ -96,6 +100,7 @@ impl NodeApi {
             view.is_on_clients_host = api.work.projects.sees(path, identity).await;
         }
         if view.is_handed_back {
+            // An earlier command has finished, perhaps on another node.
             view.node = api.node_name(project.home.unwrap_or(me));
             return Ok(view);
         }
@@ -148,7 +153,8 @@ impl NodeApi {
                 if request.step == HandBackStep::Finish {
                     let finished = points.finish_hand_back(&order.project.name, &plan, &request.folders);
                     let parting = Box::pin(finished).await.map_err(failed)?;
-                    // The fleet's own volumes count until this entry is in the log.
+                    // Until this entry is in the log, the fleet's own volumes remain the project's
+                    // data.
                     Box::pin(self.record_parting(&order.project, parting)).await?;
                     view.is_handed_back = true;
                 }

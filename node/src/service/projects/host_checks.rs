@@ -44,6 +44,7 @@ fn host_to_survey(
 ) -> Option<NodeId> {
     let recorded =
         known.and_then(|project| services.iter().flat_map(|service| project.data_of(service)).next());
+    // Data decides first: that on the project's record, then that which this deploy has found.
     let with_data = recorded.as_ref().or(deployment.found.first()).map(|(_, node)| *node);
     let present = known.and_then(|project| project.home);
     let only_host = if hosts.states.len() == 1 { hosts.states.keys().next().copied() } else { None };
@@ -122,7 +123,8 @@ impl DataPlan<'_> {
         Err(conflict(message, hint))
     }
 
-    /// Lets a source stay in place only if the user's folder is on the project's host, `home`.
+    /// Lets containers mount the user's own folder (`in_place`) only if that folder is on the
+    /// project's host, `home`. Otherwise they get a copy.
     fn keep_in_place_on(&self, home: Option<NodeId>, source: &mut FolderSource) {
         let Some((node, path)) = source.in_place.take() else { return };
         if Some(node) == home {
@@ -134,8 +136,11 @@ impl DataPlan<'_> {
         source.in_place = before.filter(|(old_node, old_path)| Some(*old_node) == home && *old_path == path);
     }
 
-    /// Decides whether the containers use a folder in place, and whether the client must send its
-    /// files. `found` is what `home` has of the folder, and `compose_path` is what Compose mounts.
+    /// Decides whether the containers use a folder in place (the user's own, not the node's copy),
+    /// and whether the client must send its files. Writes that into `source` and `self.folders`.
+    ///
+    /// `found` is what the host `home` has of the folder, and `compose_path` is what Compose
+    /// mounts.
     fn settle(
         &mut self,
         source: &mut FolderSource,
@@ -143,12 +148,14 @@ impl DataPlan<'_> {
         home: NodeId,
         compose_path: Option<&str>,
     ) {
+        // A folder belongs to no single service, so its key has no service name.
         let spot = spot_of("", &Spot::Folder(source.path.clone()));
         let has_data = self.known.is_some_and(|project| project.stores.written.contains_key(&spot));
         let exists = found.state != FolderState::Missing;
         let client_path = source.in_place.take().map(|(_, path)| path);
 
-        // Data stays where it is. Only a folder without data follows Compose, or else the client.
+        // The path to use in place. `None`: the node's own copy is used. Data stays where it is.
+        // Only a folder without data follows Compose, or else the client.
         let host_path = match found.state {
             FolderState::Own => None,
             FolderState::InPlace if has_data => Some(found.path.clone()),
@@ -171,6 +178,7 @@ impl DataPlan<'_> {
             source.archive = first.or(source.archive.take());
         }
 
+        // A single file counts as in place only if it is data.
         let in_place = host_path.is_some() && (!source.is_file || source.is_data);
         // Several services may mount the same folder.
         if self.folders.iter().all(|plan| plan.path != source.path) {
@@ -190,7 +198,8 @@ impl DataPlan<'_> {
 
 impl NodeApi {
     /// The host on which a first deploy finds its data: where Compose runs the project, or where
-    /// the user's data folders are. `chosen` is the host that the user has named.
+    /// the user's data folders are. `chosen` is the host that the user has named. `None`: there is
+    /// no such host, or the fleet runs the project already.
     pub(super) async fn host_with_data(
         &self,
         plan: &DataPlan<'_>,
@@ -251,6 +260,8 @@ impl NodeApi {
         Ok(nodes)
     }
 
+    /// Asks `node` what it has that concerns the deploy: Compose's containers, other containers
+    /// that write to the project's data, folders, and external networks.
     async fn survey_host(
         &self,
         plan: &DataPlan<'_>,
@@ -311,6 +322,7 @@ impl NodeApi {
                 source.in_place = renamed;
             }
 
+            // Data in the user's own folder ties the project to that host from this deploy on.
             let has_unrecorded_data = source.is_data && source.in_place.is_some() && !is_recorded;
             if has_unrecorded_data && let Some(home) = home {
                 deployment.found.push((pin, home));
@@ -342,8 +354,9 @@ impl NodeApi {
         Ok(survey)
     }
 
-    /// The new place of a data folder that the user has renamed. If the old path still has files,
-    /// the client is in a second checkout, and the containers stay with their data.
+    /// The new node and path of a data folder that the user has renamed. `None`: it was not
+    /// renamed. If the old path still has files, the client is in a second checkout, and the
+    /// containers stay with their data. Adds a note to `plan` in both cases.
     async fn renamed_folder(
         &self,
         plan: &mut DataPlan<'_>,
@@ -391,6 +404,7 @@ impl NodeApi {
         let compose_runs_it = !survey.of_compose.is_empty();
         let of_compose = survey.of_compose.join(", ");
 
+        // A deploy with `--take-over` is still under way, so this one need not repeat the option.
         let is_taking_over = plan
             .known
             .is_some_and(|known| known.phase == Phase::Deploying && known.stores.take_over == Some(home));

@@ -119,8 +119,9 @@ impl NodeApi {
         Ok(())
     }
 
-    /// Refuses a limited client the images that other projects have built or pushed. The services
-    /// must have their digests already, since a registry's image may have the tag of a local one.
+    /// Refuses the images that other projects have built or pushed, if the client's role is limited
+    /// to some projects or to what its user has created. The services must have their digests
+    /// already, since a registry's image may have the tag of a local one.
     pub(super) async fn permit_images_of(
         &self,
         name: &SessionId,
@@ -129,6 +130,7 @@ impl NodeApi {
         services: &[model::Service],
     ) -> Result<(), ApiError> {
         self.refuse_planted_pushes(name, services)?;
+        // A client with the permission `host` has no `limits`, and the default limits nothing.
         let limits = deployer.limits.unwrap_or_default();
         if !limits.is_limited() {
             return Ok(());
@@ -140,7 +142,8 @@ impl NodeApi {
             let own = Owner::of(&service.container);
             let may_use = |owner: &Owner| limits.allow_image(&own, owner);
             for NamedImage { key, image } in named_images(service, request) {
-                // The host checks what such a name stands for once the build is done.
+                // This deploy builds the image. The host checks what the name stands for after
+                // that.
                 if built.contains(&image) {
                     continue;
                 }

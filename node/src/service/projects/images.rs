@@ -76,7 +76,8 @@ fn last_pulled_ms(before: Option<&model::Service>) -> u64 {
     before.map_or(0, |old| old.setup().compose.pulled_ms)
 }
 
-/// How to find the digest of a service's image. `None`: it has no tag to look up.
+/// How to find the digest of a service's image. `None`: it has no tag to look up. `before` is the
+/// service of the last deploy, if that had the same tag.
 fn lookup_for(service: &model::Service, before: Option<&model::Service>, now_ms: u64) -> Option<Lookup> {
     let container = &service.container;
     let setup = service.setup();
@@ -84,6 +85,7 @@ fn lookup_for(service: &model::Service, before: Option<&model::Service>, now_ms:
         return None;
     }
 
+    // How long the `pull_policy` lets a tag keep its image. 0: every deploy asks the registry.
     let pull_after_ms = setup.compose.pull_after_ms;
     let is_pull_due = pull_after_ms == 0 || last_pulled_ms(before).saturating_add(pull_after_ms) <= now_ms;
     let source = if container.more.option("pull") == Some("never") {
@@ -164,8 +166,8 @@ impl NodeApi {
         Ok(notes)
     }
 
-    /// Gives the tags that users have pushed to the fleet their digests, whatever their
-    /// `pull_policy`. Returns a note for each new one that hides a registry's image.
+    /// Gives the services whose tags users have pushed to the fleet the pushed digests, whatever
+    /// their `pull_policy`. Returns a note for each new push that hides a registry's image.
     async fn pin_pushed(
         &self,
         services: &mut [model::Service],
@@ -220,8 +222,8 @@ impl NodeApi {
         }
     }
 
-    /// Answers a lookup. If the result has no digest and an empty reason for that, the host's own
-    /// image is wanted.
+    /// Finds the digest for a tag on `node` or in the registry, as `lookup.source` says. A `digest`
+    /// of `Err` with an empty text is no failure: it means that the host's own image is to be used.
     async fn find_digest(&self, lookup: &Lookup, node: NodeId) -> Resolved {
         let tag = &lookup.tag;
         if lookup.source == Source::Registry {
@@ -229,6 +231,7 @@ impl NodeApi {
         }
         let on_host = self.resolve_on_host(node, tag.clone()).await;
         let host_image = Resolved { local_id: on_host.local_id.clone(), ..Resolved::of(Err(String::new())) };
+        // Otherwise the source is `Host`, for which no registry is ever asked.
         let Source::HostFirst { last_pinned, last_id } = &lookup.source else { return host_image };
 
         // The last digest stays, unless the host has another image under the tag by now.
@@ -296,6 +299,7 @@ fn pin_or_fall_back(
         Err(why) => why.clone(),
     };
 
+    // `find_digest` gives an empty reason if it has chosen the host's own image on purpose.
     let wants_host_image = why.is_empty();
     if let Some(before) = before
         && before.container.is_pinned()

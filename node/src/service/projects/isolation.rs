@@ -43,6 +43,8 @@ pub(super) fn set_allowed_projects(
     request: &DeployRequest,
     known: Option<&Project>,
 ) -> Result<(), ApiError> {
+    // A project counts as new unless it still has a service from before release 0.17.0, when every
+    // project reached every service.
     let is_of_new_project =
         known.iter().flat_map(|project| &project.services).all(|old| old.walls.is_of_new_project);
     for (service, asked) in services.iter_mut().zip(&request.services) {
@@ -66,7 +68,8 @@ fn name_is_taken(service: &model::Service, resource: Resource, name: &str, owner
 }
 
 /// Refuses a network or volume whose name a confined project has taken first, unless the file
-/// declares it as external. The confined user could otherwise reach this project through it.
+/// declares it as external. The user of that project, who lacks the permission `host`, could
+/// otherwise reach this project through it.
 pub(super) fn refuse_taken_names(
     name: &SessionId,
     services: &[model::Service],
@@ -82,6 +85,7 @@ pub(super) fn refuse_taken_names(
         let networks = compose.network_keys.keys().map(|network| (Resource::Network, network));
         let volumes = compose.volume_keys.keys().map(|volume| (Resource::Volume, volume));
         for (resource, used) in networks.chain(volumes) {
+            // A name that this project has already stays allowed.
             let claims = |project: &&Project| project_claims(project, resource, used);
             if let Some(other) = confined.iter().copied().find(claims)
                 && !own.iter().any(claims)
@@ -93,7 +97,8 @@ pub(super) fn refuse_taken_names(
     Ok(())
 }
 
-/// The open services of a project that a service outside their networks can still reach.
+/// The open services of a project that a service outside their networks can still reach. A service
+/// is *open* if it dates from before release 0.17.0, and has not had `allow` since.
 pub(super) fn still_open(
     name: &SessionId,
     services: &[model::Service],
@@ -159,6 +164,7 @@ impl NodeApi {
                 }
             }
         }
+        // A fleet that does not use access control has no other users.
         if new_volumes.is_empty() || !self.core.group.with_state(|state| state.access.is_in_use()) {
             return Ok(());
         }
@@ -167,7 +173,7 @@ impl NodeApi {
         let me = self.owner_label();
         for (service, name) in new_volumes {
             for Owner { session, user } in self.labelled_owners(&existing, name).await.into_iter().flatten() {
-                // Compose may have made it through the gateway, in a user's own session.
+                // Compose may have made it through the gateway, in a user's own session, `~NAME`.
                 let may_be_of_compose = request.take_over && session.starts_with('~');
                 let is_meant = session == service.setup().project || may_be_of_compose;
                 let is_of_other_user = user.is_some_and(|user| !user.is_empty() && user != me);

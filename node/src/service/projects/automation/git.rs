@@ -22,7 +22,8 @@ pub(in crate::service) struct FollowedCommit {
 }
 
 impl FollowedCommit {
-    /// Makes the repository the origin of the request. The client has named its temporary folder.
+    /// Makes the repository the origin of a deploy request, and clears the paths in it: they name
+    /// only the temporary folder of the checkout. Fails if the files name another project.
     pub(in crate::service) fn complete(
         &self,
         name: &SessionId,
@@ -61,8 +62,8 @@ pub(in crate::service) fn open_secret(
 }
 
 impl NodeApi {
-    /// Whichever node leads connects to the URL and reads the files, so the user needs the right
-    /// to every host.
+    /// Checks that the client may make the project follow a Git repository. Whichever node leads
+    /// connects to the URL and reads the files, so the user needs the right to every host.
     pub(in crate::service) async fn permit_following(&self, name: &SessionId) -> Result<(), ApiError> {
         self.permit_in(Permission::Run, name).await?;
         let members =

@@ -18,29 +18,38 @@ use crate::service::projects::{check_settled, chosen, conflict, invalid};
 
 const TEXT_BYTES_MAX: usize = 500;
 
-/// No message repeats the URL, which may have a password.
+/// Accepts only the SSH or HTTP(S) URL of a remote repository, without credentials. No message
+/// repeats the URL, which may have a password.
 fn check_url(url: &str) -> Result<(), ApiError> {
     let (is_ssh, rest) = match url.split_once("://") {
         Some((scheme @ ("ssh" | "https" | "http"), rest)) => (scheme == "ssh", rest),
+        // Git's short form for SSH is `HOST:PATH`. With `::`, Git would run a remote helper.
         None if url.split('/').next().is_some_and(|start| start.contains(':') && !start.contains("::")) => {
             (true, url)
         }
+        // Any other form is refused below, since its `rest` has no host.
         _ => (false, ""),
     };
     let login = rest.split('/').next().and_then(|it| it.rsplit_once('@')).map(|(login, _)| login);
-    if login.is_some_and(|it| !is_ssh || it.contains(':')) || url.contains('?') {
+    // SSH needs a user name. Any other login, and a query, may be a password or a token.
+    let may_have_secret = login.is_some_and(|it| !is_ssh || it.contains(':')) || url.contains('?');
+    if may_have_secret {
         let hint =
             "leave it out, store USER:TOKEN with `longshore secret set`, and name that with --key-secret";
         return Err(invalid("the URL has a login, which all users could read").hint(hint));
     }
     let is_plain = url.len() <= TEXT_BYTES_MAX && url.bytes().all(|it| it.is_ascii_graphic());
-    match is_plain && rest.starts_with(|it: char| it.is_ascii_alphanumeric() || it == '[') {
-        true => Ok(()),
-        false => Err(invalid("that is not the URL of a repository which every host can reach")
-            .hint("write ssh://git@HOST/PATH, git@HOST:PATH or https://HOST/PATH")),
+    // `[` begins an IPv6 address. Git or SSH would read a leading `-` as an option.
+    let starts_with_host = rest.starts_with(|it: char| it.is_ascii_alphanumeric() || it == '[');
+    if is_plain && starts_with_host {
+        Ok(())
+    } else {
+        Err(invalid("that is not the URL of a repository which every host can reach")
+            .hint("write ssh://git@HOST/PATH, git@HOST:PATH or https://HOST/PATH"))
     }
 }
 
+/// Checks the URL, the branch and the paths of a request, and returns the repository to follow.
 fn repository(request: FollowRequest) -> Result<Repository, ApiError> {
     let FollowRequest { url, branch, files, profiles, overrides_name, key_secret, env_secret, .. } = request;
     check_url(&url)?;
@@ -51,8 +60,9 @@ fn repository(request: FollowRequest) -> Result<Repository, ApiError> {
     {
         return Err(invalid(format!("{branch:?} is not the name of a branch")));
     }
-    let leaves = |file: &&String| file.starts_with(['/', '-']) || file.split('/').any(|part| part == "..");
-    if let Some(file) = files.iter().find(|file| is_wrong(file) || leaves(file)) {
+    let leaves_repository =
+        |file: &&String| file.starts_with(['/', '-']) || file.split('/').any(|part| part == "..");
+    if let Some(file) = files.iter().find(|file| is_wrong(file) || leaves_repository(file)) {
         return Err(invalid(format!(
             "{file:?} is not a path within the repository, such as shop/compose.yaml"
         )));
@@ -73,6 +83,8 @@ impl AutomationService for NodeApi {
         Ok(this.compare_images(&info, chosen(&info.project, &[])?, Asker::User).await)
     }
 
+    /// Looks for newer images, and records an order to deploy them. The leader carries it out
+    /// later.
     async fn update_project(
         &self,
         name: String,
@@ -87,7 +99,7 @@ impl AutomationService for NodeApi {
             .iter_mut()
             .filter(|it| project.service(&it.service).is_some_and(|it| project.is_stopped(it, &runs)))
         {
-            // No health gate would try the new image.
+            // A stopped service starts no container, so no health check would try the new image.
             image.error = image.newer.take().map(|_| "it is stopped, so it keeps its image".to_owned());
         }
         let digests = images.iter().filter_map(|it| Some((it.service.clone(), it.newer.clone()?))).collect();
@@ -104,15 +116,21 @@ impl AutomationService for NodeApi {
     }
 
     async fn follow_source(&self, name: String, request: FollowRequest) -> Result<ActivityView, ApiError> {
-        let (this, name): (_, SessionId) =
-            (self.confirmed().await?.unwrap_or_else(|| self.clone()), name.parse().map_err(invalid)?);
+        // The change must go through `this`, which has the client's current rights.
+        let this = self.confirmed().await?.unwrap_or_else(|| self.clone());
+        let name: SessionId = name.parse().map_err(invalid)?;
         this.permit_following(&name).await?;
-        let (takes_over, repository) = (request.take_over, repository(request)?);
+        let takes_over = request.take_over;
+        let repository = repository(request)?;
         this.require_format(FormatLevel::V0_18).await?;
         this.linearize().await?;
+
+        // The secrets are opened only to check that the project may use them.
         [&repository.key_secret, &repository.env_secret]
             .into_iter()
             .try_for_each(|it| open_secret(&this.core, &name, it.as_ref()).map(drop))?;
+
+        // An unrelated repository must not replace a running project of the same name unasked.
         let known = this.router.project(&name).await.map_err(router_error)?.map(|info| info.project);
         if let Some(other) = known.filter(|it| {
             !takes_over && !it.services.is_empty() && it.daily.repository != Some(repository.place())

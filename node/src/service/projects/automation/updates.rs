@@ -25,6 +25,8 @@ pub(in crate::service) enum Asker {
 }
 
 impl NodeApi {
+    /// Compares the digest of a service's image with the newest one of its tag, which the engine of
+    /// `node` looks up. The view has `newer` only if an update would change something.
     async fn compare_image(
         &self,
         info: &ProjectInfo,
@@ -39,10 +41,12 @@ impl NodeApi {
             digest: service.container.image.digest().map(str::to_owned),
             ..ImageStatusView::default()
         };
+        // Only a digest that the fleet has added to a tag can be updated. Its lack is an error only
+        // if the service has an update policy, and its image is not built.
         if !service.container.is_pinned() {
-            let is_expected = service.routine.update.is_some() && service.setup().build.is_none();
+            let expects_updates = service.routine.update.is_some() && service.setup().build.is_none();
             let why = "its last deploy has not reached the registry, so it has no digest to compare; deploy it again";
-            view.error = (is_expected && view.digest.is_none()).then(|| why.to_owned());
+            view.error = (expects_updates && view.digest.is_none()).then(|| why.to_owned());
             return view;
         }
 
@@ -54,6 +58,8 @@ impl NodeApi {
             Ok(newest) => view.newer = Some(newest).filter(|it| Some(it) != view.digest.as_ref()),
             Err(why) => view.error = Some(why),
         }
+        // A registry's multi-platform tag also gets a new digest if only another platform's image
+        // changes. That is no update.
         if let Some(new) = view.newer.as_ref().and_then(|digest| tag.with_digest(digest).ok())
             && self.work.projects.layers().pushed(&tag).is_none()
             && self.changes_only_other_platforms(info, service, &new).await
@@ -63,7 +69,7 @@ impl NodeApi {
         view
     }
 
-    /// One view for each service, in their order.
+    /// Looks up whether the services have newer images. Returns one view for each, in their order.
     pub(in crate::service) async fn compare_images(
         &self,
         info: &ProjectInfo,
@@ -71,6 +77,7 @@ impl NodeApi {
         asker: Asker,
     ) -> Vec<ImageStatusView> {
         let hosts = self.work.projects.hosts();
+        // The first ready host asks the registries: the project's, then this one, then any other.
         let mut nodes =
             info.project.home.into_iter().chain([self.core.me]).chain(hosts.states.keys().copied());
         let node = nodes.find(|node| hosts.state(*node) == HostState::Ready).unwrap_or(self.core.me);
@@ -78,8 +85,9 @@ impl NodeApi {
         stream::iter(Vec::from_iter(comparisons)).buffered(LOOKUPS_AT_ONCE).collect().await
     }
 
-    /// Carries out the project's order with the rights of its user. Does nothing while a job or
-    /// another deploy is under way, so the order stays.
+    /// Takes a recovery point, unless that is waived, and then deploys the newer images of `order`
+    /// with the rights of the user who gave it. Does nothing while a backup, restore, move or
+    /// another deploy is under way, so the order stays for a later try.
     pub(in crate::service) async fn update_after_point(
         &self,
         project: &Project,
@@ -104,6 +112,7 @@ impl NodeApi {
             let Some(digest) = order.digests.get(&service.name) else { continue };
             let image = service.container.unpinned().image.with_digest(digest).map_err(invalid)?;
             service.container.pin(image);
+            // The new digest supersedes an earlier lookup that the registry has denied.
             if let Some(setup) = &mut service.container.service {
                 *setup.compose.is_login_refused = false;
             }
@@ -114,19 +123,21 @@ impl NodeApi {
         if wants_point && !order.skips_point {
             point = Box::pin(user.point_before_update(&info)).await?;
         }
+        // The count of orders is also the number of the present one.
         let cause = Cause::Update { order: project.daily.automation.orders, point };
         Box::pin(user.redeploy(&info, services, cause)).await.map(drop)
     }
 
     /// Takes a recovery point, waits for it, and returns its id. `None`: the project has no data.
+    /// Fails if a folder with data cannot be backed up, unless it has `backup: false`.
     async fn point_before_update(&self, info: &ProjectInfo) -> Result<Option<String>, ApiError> {
         let (project, name) = (&info.project, info.project.name.to_string());
-        let is_waived = |path: &str| {
+        let has_backup_off = |path: &str| {
             project.services.iter().any(|it| it.setup().data.unsaved.iter().any(|it| it == path))
         };
-        let unsaved =
-            project.services.iter().flat_map(model::Service::data_paths).find(|path| !is_waived(path));
-        if let Some(path) = unsaved {
+        let unprotected =
+            project.services.iter().flat_map(model::Service::data_paths).find(|path| !has_backup_off(path));
+        if let Some(path) = unprotected {
             return Err(conflict(format!("no recovery point can hold the folder {path}"), WITHOUT_POINT));
         }
         if info.runs.iter().all(|run| run.volumes().is_empty()) {
@@ -134,11 +145,12 @@ impl NodeApi {
         }
 
         let begun = self.begin_point_before_update(info).await;
-        let job = begun.map_err(|error| ApiError { code: error.code, ..point_has_failed(&error.message) })?;
+        let data_job =
+            begun.map_err(|error| ApiError { code: error.code, ..point_has_failed(&error.message) })?;
         loop {
             Runtime::sleep(POINT_POLL).await;
             let view = self.inspect_session(name.clone()).await?;
-            match view.jobs.iter().find(|it| Some(&it.id) == job.as_ref()) {
+            match view.jobs.iter().find(|it| Some(&it.id) == data_job.as_ref()) {
                 Some(JobView { running: true, .. }) => {}
                 Some(JobView { error: Some(why), .. }) => return Err(point_has_failed(why)),
                 Some(_) => return Ok(view.newest.map(|point| point.id)),
