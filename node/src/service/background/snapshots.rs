@@ -85,7 +85,8 @@ fn encrypted(
         )
     });
 
-    // The state of the stream has the cipher until its last bytes are written.
+    // The cipher is part of the stream's state. It becomes `None` once its last bytes are written,
+    // which ends the stream.
     let start = (pieces.try_flatten().boxed(), Some(cipher));
     let sealed = stream::try_unfold(start, move |(mut pieces, cipher)| {
         let output = output.clone();
@@ -105,11 +106,11 @@ fn encrypted(
 }
 
 /// Describes a snapshot of this state. Its fingerprint covers what a rebuild cannot do without:
-/// secrets, users, logins and certificates.
-fn basis(state: &ControlState) -> SnapshotCopy {
+/// secrets, users, logins and certificates. The size stays 0 until the snapshot is stored.
+fn describe(state: &ControlState) -> SnapshotCopy {
     let ingress = &state.ingress;
-    let certificates = Vec::from_iter(ingress.issuances.values().map(|it| &it.certificate));
-    let targets = Vec::from_iter(state.targets.all.values().map(|it| &it.sealed));
+    let certificates = Vec::from_iter(ingress.issuances.values().map(|issuance| &issuance.certificate));
+    let targets = Vec::from_iter(state.targets.all.values().map(|target| &target.sealed));
     let mut bytes = Vec::new();
     codec::encode_into(
         &(&state.secrets, &state.secret_projects, &state.access, &state.credentials),
@@ -129,13 +130,15 @@ fn basis(state: &ControlState) -> SnapshotCopy {
 /// What a target needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Duty {
-    /// A new snapshot with this basis. Pruning follows.
+    /// A new snapshot with this description. Pruning follows.
     Store(SnapshotCopy),
     /// Only pruning, since it has this current snapshot.
     Prune(SnapshotCopy),
 }
 
 impl Duty {
+    /// What the backup target with this `record` needs. `now` describes a snapshot of the present
+    /// state. `None`: the target has a current snapshot, and no error.
     fn of(record: &TargetRecord, now: SnapshotCopy) -> Option<Self> {
         let is_current = |last: &SnapshotCopy| {
             last.keys == now.keys
@@ -144,6 +147,7 @@ impl Duty {
         };
         match record.snapshot.filter(is_current) {
             None => Some(Self::Store(now)),
+            // The snapshot is current, so only pruning is left to retry.
             Some(stored) if record.error.is_some() => Some(Self::Prune(stored)),
             Some(_) => None,
         }
@@ -173,7 +177,8 @@ impl Attempt {
         Self { ended: Instant::now(), outcome, repeats }
     }
 
-    /// A bucket may refuse deletions for months. That must not delay a snapshot.
+    /// How long after this attempt the next one at `duty` must wait. A bucket may refuse deletions
+    /// for months, so the pause between failed prunings grows, but does not delay a snapshot.
     fn pause_before(self, duty: Duty) -> Duration {
         match (self.outcome, duty) {
             (Outcome::NotStored, _) => PAUSE_AFTER_A_FAILURE,
@@ -193,11 +198,11 @@ struct History {
     hashed: Option<HashedState>,
 }
 
-/// The [`basis`] of one version of the control state, so that an unchanged one is not hashed again.
+/// The description of one version of the control state, so that it is hashed only once.
 #[derive(Clone, Copy)]
 struct HashedState {
     version: u64,
-    basis: SnapshotCopy,
+    description: SnapshotCopy,
 }
 
 /// A target that needs work in this pass.
@@ -209,16 +214,18 @@ struct DueTarget {
 }
 
 impl History {
-    fn current_basis(&mut self, state: &ControlState, version: u64) -> SnapshotCopy {
+    fn current_description(&mut self, state: &ControlState, version: u64) -> SnapshotCopy {
         self.hashed.take_if(|hashed| hashed.version != version);
-        let hashed = self.hashed.get_or_insert_with(|| HashedState { version, basis: basis(state) });
-        SnapshotCopy { unix_ms: Runtime::unix_time_ms(), ..hashed.basis }
+        let hashed = self.hashed.get_or_insert_with(|| HashedState { version, description: describe(state) });
+        SnapshotCopy { unix_ms: Runtime::unix_time_ms(), ..hashed.description }
     }
 
     fn forget_removed_targets(&mut self, state: &ControlState) {
         self.attempts.retain(|sealed, _| state.targets.all.values().any(|record| record.sealed == *sealed));
     }
 
+    /// The backup targets that need a snapshot or pruning, and whose pause after the last attempt
+    /// is over. `version` is that of `state`.
     fn due_targets(&mut self, state: &ControlState, version: u64) -> Vec<DueTarget> {
         // A snapshot from the middle of a rebuild would hide the one that it began with.
         let is_rebuilding = state.targets.rebuild.as_ref().is_some_and(|rebuild| rebuild.holds);
@@ -226,12 +233,13 @@ impl History {
             return Vec::new();
         }
 
-        let now = self.current_basis(state, version);
+        let now = self.current_description(state, version);
         let mut due = Vec::new();
         for (name, record) in &state.targets.all {
             let Some(duty) = Duty::of(record, now) else { continue };
             let last_attempt = self.attempts.get(&record.sealed).copied();
             let is_paused = last_attempt.is_some_and(|last| last.ended.elapsed() < last.pause_before(duty));
+            // A fleet from `rebuild --rehearse` only reads its target.
             if !is_paused && !is_rehearsal(record) {
                 due.push(DueTarget { name: name.clone(), record: record.clone(), duty, last_attempt });
             }
@@ -241,7 +249,8 @@ impl History {
 }
 
 impl SnapshotUploader {
-    /// Never returns.
+    /// Once a second, stores and prunes snapshots in the targets that are due, if this node is the
+    /// control leader. Never returns.
     pub(crate) async fn run(self) {
         let mut history = History::default();
         loop {
@@ -266,21 +275,26 @@ impl SnapshotUploader {
         Attempt::after(target.last_attempt, outcome)
     }
 
+    /// Carries out `duty` at the backup target `name`, and puts the result into the target's
+    /// record.
     async fn store_and_prune(&self, name: &str, record: &TargetRecord, duty: Duty) -> Outcome {
         let stored = match duty {
             Duty::Prune(stored) => stored,
-            Duty::Store(basis) => match Box::pin(self.store_snapshot(name, record, basis.unix_ms)).await {
-                Ok(bytes) => SnapshotCopy { bytes, ..basis },
-                Err(error) => {
-                    tracing::warn!(target = name, %error, "cannot store a snapshot");
-                    self.report_snapshot(name, record, Err(error.text)).await;
-                    return Outcome::NotStored;
+            Duty::Store(description) => {
+                match Box::pin(self.store_snapshot(name, record, description.unix_ms)).await {
+                    Ok(bytes) => SnapshotCopy { bytes, ..description },
+                    Err(error) => {
+                        tracing::warn!(target = name, %error, "cannot store a snapshot");
+                        self.report_snapshot(name, record, Err(error.text)).await;
+                        return Outcome::NotStored;
+                    }
                 }
-            },
+            }
         };
         let pruned = Box::pin(self.prune_snapshots(name)).await;
 
-        // The report of a snapshot clears the target's error, so it comes first.
+        // The report of a snapshot clears the target's error, so it must come before that of a
+        // failed pruning. It is left out if it would only clear an error that still holds.
         let is_new = record.snapshot != Some(stored);
         if is_new || pruned.is_ok() {
             self.report_snapshot(name, record, Ok(stored)).await;
@@ -292,6 +306,8 @@ impl SnapshotUploader {
         Outcome::NotPruned
     }
 
+    /// Records in the control log that the target `name` has this snapshot, or why an attempt has
+    /// failed.
     async fn report_snapshot(
         &self,
         name: &str,
@@ -320,7 +336,7 @@ impl SnapshotUploader {
         Ok(())
     }
 
-    /// Returns the size of the stored snapshot.
+    /// Stores an encrypted snapshot of the fleet in the backup target `name`. Returns its size.
     async fn store_snapshot(
         &self,
         name: &str,
@@ -330,8 +346,10 @@ impl SnapshotUploader {
         let open = self.points.offsite().open(Some(name))?;
         open.target.check_marker().await?;
 
-        let has_none = open.target.snapshots().await?.iter().all(|stored| stored.writer.0 != record.writer);
-        if has_none && record.snapshot.is_some() {
+        // Other fleets may use the same target. `writer` tells whose snapshot it is.
+        let has_no_own_snapshot =
+            open.target.snapshots().await?.iter().all(|stored| stored.writer.0 != record.writer);
+        if has_no_own_snapshot && record.snapshot.is_some() {
             tracing::warn!(target = name, "the fleet's backups have vanished from a target");
             self.hasten_copies(name, record).await?;
         }

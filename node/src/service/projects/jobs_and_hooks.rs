@@ -25,7 +25,8 @@ pub(super) fn variables(given: &[String]) -> Result<Vec<EnvVar>, ApiError> {
     given.iter().map(|text| text.parse().map_err(invalid)).collect()
 }
 
-/// A `pre_start` hook runs as a one-off container of its service, with these overrides.
+/// Reads a `pre_start` hook. The hook runs as a one-off container of its service, and the result
+/// says how that container differs from the service's own.
 fn hook(PreStartHook { image, process }: &PreStartHook) -> Result<Overrides, ApiError> {
     let ServiceHook { command, env, user, working_dir, privileged } = process.clone();
     if command.is_empty() && image.is_none() {
@@ -82,7 +83,8 @@ pub(super) fn hooks_as_services(service: &model::Service) -> impl Iterator<Item 
     hooks.map(|hook| model::Service { container: service.one_off(hook), ..service.clone() })
 }
 
-/// Says when each new or changed schedule is due.
+/// One note for each new or changed schedule, with the next two times at which it is due. `known`
+/// is the project before this deploy.
 pub(super) fn schedule_notes(services: &[model::Service], known: Option<&model::Project>) -> Vec<String> {
     let mut notes = Vec::new();
     for service in services {

@@ -21,7 +21,7 @@ fn settled_names(project: &Project, choice: &ServiceChoice) -> Result<BTreeSet<S
     Ok(chosen(project, &choice.services)?.iter().map(|service| service.name.clone()).collect())
 }
 
-/// What a one-off container has in another way than its service.
+/// The settings in which a one-off container differs from its service's containers.
 fn overrides_of(request: OneOffRequest) -> Result<Overrides, ApiError> {
     let OneOffRequest { service: _, command, entrypoint, env, user, working_dir, attach, input, terminal } =
         request;
@@ -127,6 +127,7 @@ impl DailyService for NodeApi {
         let (this, ProjectInfo { project, .. }) =
             self.to_change(&name, &[Permission::Run, Permission::Exec]).await?;
         let service = request.service.clone();
+        // `chosen` refuses an unknown name, so it returns the one service with this name.
         let found = chosen(&project, std::slice::from_ref(&service))?[0];
         this.check_manual_run(found, &request)?;
 
@@ -140,14 +141,14 @@ impl DailyService for NodeApi {
         let number = this.change_daily(&project.name, change, Some(policy)).await?;
 
         // The run is on record, so the reply is no error even if the record cannot be read.
-        let unread = OneOffView {
+        let placeholder = OneOffView {
             number,
             service: found.name.clone(),
             trigger: "user".to_owned(),
             state: "waiting".to_owned(),
             ..OneOffView::default()
         };
-        Ok(this.one_off_numbered(&name, number).await.unwrap_or(unread))
+        Ok(this.one_off_numbered(&name, number).await.unwrap_or(placeholder))
     }
 
     async fn cancel_one_off(&self, name: String, choice: OneOffChoice) -> Result<OneOffView, ApiError> {
@@ -162,6 +163,7 @@ impl NodeApi {
     /// Refuses a one-off run that the client's login or the job's triggers do not allow.
     fn check_manual_run(&self, service: &Service, request: &OneOffRequest) -> Result<(), ApiError> {
         let job = service.routine.job.as_ref();
+        // The request overrides nothing, not even the command.
         let is_as_declared =
             *request == OneOffRequest { service: request.service.clone(), ..OneOffRequest::default() };
 
@@ -203,6 +205,7 @@ impl NodeApi {
     /// some of them.
     pub(super) fn tell_hosts_of_one_offs(&self, before: &ProjectInfo) {
         for copy in before.one_offs.iter().flat_map(|run| &run.copies) {
+            // This makes the host reconcile its containers. The empty list announces no new ones.
             self.work.expected.tell(&self.work.transport, self.core.me, copy.node, Vec::new());
         }
     }

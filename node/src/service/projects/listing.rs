@@ -24,7 +24,8 @@ struct ListedContainer {
     container: Container,
 }
 
-/// A project as far as a node's catalog of other groups has it. `None`: the entry is of no project.
+/// Converts an entry of the catalog, which is this node's last knowledge of other groups. What the
+/// catalog does not have stays empty. `None`: the entry belongs to no project.
 fn info_of(entry: CatalogEntry) -> Option<ProjectInfo> {
     let CatalogEntry { project, runs, age: (_, now), .. } = entry;
     Some(ProjectInfo {
@@ -104,8 +105,10 @@ fn services_by_labels(project: &str, mut listed: Vec<ListedContainer>) -> Vec<Se
 }
 
 impl NodeApi {
-    /// A project as its group has it. If that does not answer at once: as this node's replica or
-    /// catalog has it, or else as its containers show it.
+    /// The view of a project, even if its Raft group has no quorum. Tries these sources in order: a
+    /// quick answer of the group, this node's replica or its catalog of other groups, a slow answer
+    /// of the group, and the labels of containers. A view that is not from the group is marked as
+    /// stale.
     pub(super) async fn last_known_view(&self, name: String) -> Result<ProjectView, ApiError> {
         let session: SessionId = name.parse().map_err(|_| no_project(&name))?;
         let group = self.router.groups().map_err(router_error)?.group_of(session.partition());
@@ -167,14 +170,15 @@ impl NodeApi {
         infos.collect()
     }
 
-    /// The projects of groups without a quorum. Where this node has no record, its proxy's routes
-    /// still have the name.
+    /// The views of the projects in these groups, which have no quorum. All are marked as stale. A
+    /// project of which this node has no record is listed with only its name, from the proxy's
+    /// routes.
     async fn last_known_views(&self, groups: &[GroupId]) -> Vec<ProjectView> {
         let infos = self.last_known_infos(groups);
-        let mut others = self.work.projects.hosting().routed_projects(groups);
-        others.retain(|name| !infos.contains_key(name));
+        let mut without_record = self.work.projects.hosting().routed_projects(groups);
+        without_record.retain(|name| !infos.contains_key(name));
         let mut views = self.project_views(infos.into_values().collect()).await;
-        views.extend(others.into_iter().map(name_only_view));
+        views.extend(without_record.into_iter().map(name_only_view));
         views.into_iter().map(marked_stale).collect()
     }
 }

@@ -105,6 +105,7 @@ fn retry_hint(name: &SessionId, change: &ProjectChange) -> String {
         ProjectChange::Daily(change) if matches!(**change, DailyChange::Run { .. }) => {
             format!("see `longshore jobs {name}` before you try again")
         }
+        // A deploy that is not from a file, such as a restart or a rollback.
         ProjectChange::Deploy(new)
             if new.provenance.as_ref().is_some_and(|from| from.cause != Cause::File) =>
         {
@@ -159,11 +160,13 @@ impl ProjectService for NodeApi {
     }
 
     async fn remove_project(&self, name: String, removal: ProjectRemoval) -> Result<ProjectView, ApiError> {
+        // Starts over with the client's current rights, unless this API has them already.
         if let Some(confirmed) = self.confirmed().await? {
             return confirmed.remove_project(name, removal).await;
         }
         let name: SessionId = name.parse().map_err(|_| no_project(&name))?;
         self.permit_in(Permission::Stop, &name).await?;
+        // The reply shows the project as it was before the removal.
         let before = self.inspect_project(name.to_string()).await?;
         let info = self.project_named(name.as_str()).await?;
 
@@ -176,6 +179,7 @@ impl ProjectService for NodeApi {
         reply.map_err(|error| project_error(&name, error))?;
 
         self.tell_hosts_of_one_offs(&info);
+        // Other projects may take the project's domains from here on.
         self.release_names(name.as_str()).await;
         Ok(before)
     }
@@ -226,7 +230,8 @@ impl NodeApi {
         self.session(name, with_values).await
     }
 
-    /// Proposes a change to the project's group. The reply has the log's refusal, if there is one.
+    /// Proposes a change to the project's Raft group. If the group refuses the change, the result
+    /// is `Ok` with the refusal in the reply.
     async fn change_project(
         &self,
         name: &SessionId,
@@ -235,6 +240,7 @@ impl NodeApi {
     ) -> Result<ProjectReply, ApiError> {
         let hint = retry_hint(name, &change);
         let by = self.requester(policy);
+        // Counts the project against the user's limits, if the user has any.
         self.open_session(name, &by).await?;
         if let ProjectChange::Deploy(new) = &change {
             Box::pin(self.reserve_caches(name, &new.services)).await?;
@@ -272,7 +278,8 @@ impl NodeApi {
     }
 
     /// Proposes a change between deploys, such as a stop or a one-off run. `policy` is `None` if
-    /// the change starts nothing.
+    /// the change starts nothing. Returns the number of a new one-off run, or else the project's
+    /// revision.
     async fn change_daily(
         &self,
         name: &SessionId,

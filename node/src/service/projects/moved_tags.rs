@@ -21,7 +21,8 @@ const HUB_WINDOW_MS: u64 = 6 * 3_600_000;
 const HUB_PULLS_MAX: usize = 100;
 const HUB_PULLS_WITH_A_LOGIN_MAX: usize = 200;
 
-/// For each tag of Docker Hub, its scheduled lookups within the next window.
+/// For each image tag on Docker Hub, how often the update schedules of `services` look it up in the
+/// next 6 hours.
 fn hub_lookups<'a>(services: impl Iterator<Item = &'a model::Service>) -> BTreeMap<ImageReference, usize> {
     let now_ms = Runtime::unix_time_ms();
     let mut all = BTreeMap::new();
@@ -39,7 +40,8 @@ fn hub_lookups<'a>(services: impl Iterator<Item = &'a model::Service>) -> BTreeM
 }
 
 impl NodeApi {
-    /// The image of the last deploy, if a registry has moved the service's tag since.
+    /// The image of the last deploy, if a registry has moved the service's tag to another digest
+    /// since. `None` also if the image was built, or if the new one was pushed to the fleet.
     fn outdated_image<'a>(
         &self,
         info: &'a ProjectInfo,
@@ -48,6 +50,7 @@ impl NodeApi {
         let before = info.project.service(&service.name).filter(|old| old.setup().build.is_none())?;
         let old = &before.container;
         let new = &service.container;
+        // A pinned image is named by its digest, and `unpinned` gives its tag back.
         let is_same_tag = old.is_pinned() && new.is_pinned() && old.unpinned().image == new.unpinned().image;
         let is_pushed =
             matches!(self.work.projects.layers().origin_of(&new.image), Some(ImageOrigin::Pushed(_)));
@@ -75,18 +78,19 @@ impl NodeApi {
                 return false;
             }
         }
+        // Without a host to ask, nothing shows that the images are the same.
         !by_platform.is_empty()
     }
 
     /// Keeps the old digest of each service whose hosts would get the same image with the new one.
     pub(super) async fn keep_equal_images(&self, services: &mut [model::Service], info: &ProjectInfo) {
-        let check = async |service: &mut model::Service| {
+        let keep_if_equal = async |service: &mut model::Service| {
             let old = self.outdated_image(info, service)?;
             let before = info.project.service(&service.name)?;
             let is_equal = self.changes_only_other_platforms(info, before, &service.container.image).await;
             is_equal.then(|| service.container.pin(old.clone()))
         };
-        futures_util::future::join_all(Vec::from_iter(services.iter_mut().map(check))).await;
+        futures_util::future::join_all(Vec::from_iter(services.iter_mut().map(keep_if_equal))).await;
     }
 
     /// The first service with data that is about to get a newer image of its tag, and that wants a
@@ -106,10 +110,13 @@ impl NodeApi {
         None
     }
 
-    /// Whether the project's host can read all its volumes for a recovery point.
+    /// Whether the project's host can read all its volumes for a recovery point. It must be ready,
+    /// its engine must not be rootless, and no volume may have options or another driver than
+    /// `local`.
     pub(super) async fn can_take_a_point(&self, info: &ProjectInfo) -> bool {
         let projects = &self.work.projects;
         let Some(home) = info.project.home else { return false };
+        // Only this node's own engine is asked. Another host counts as not rootless.
         let is_rootless = home == self.core.me && projects.hosting().is_rootless().await;
 
         let setups = info.project.services.iter().filter_map(|service| service.container.service.as_ref());
@@ -120,7 +127,8 @@ impl NodeApi {
         is_ready(&projects.hosts(), home) && has_plain_volumes && !is_rootless
     }
 
-    /// Begins the recovery point that precedes a newer image. Returns the id of its job.
+    /// Begins the recovery point that precedes a newer image. Returns the id of the data job that
+    /// takes the point.
     pub(super) async fn begin_point_before_update(
         &self,
         info: &ProjectInfo,
@@ -130,7 +138,8 @@ impl NodeApi {
         Ok(Box::pin(self.submit_job(info.project.name.clone(), submission)).await?.job)
     }
 
-    /// A note if the schedules of the fleet would use up its pulls from Docker Hub.
+    /// A note if the fleet's update schedules would use up its pulls from Docker Hub. `services`
+    /// are the new services of the project `name`, and `all` are the fleet's projects.
     pub(super) fn docker_hub_note(
         &self,
         name: &str,

@@ -14,9 +14,11 @@ fn share_a_network(a: &Service, b: &Service) -> bool {
     a.name != b.name && a.networks().any(|name| b.networks().any(|other| other == name))
 }
 
-/// Why a service and another one of `all` would not find each other across hosts.
+/// Why a service and another one of `all` would not find each other by name if they ran on
+/// different hosts. `None`: they would.
 fn why_names_would_fail(service: &Service, all: &[Service]) -> Option<String> {
     for other in all {
+        // A numbered name is Compose's name for one replica, such as `shop-web-2`.
         if let Some(name) = numbered_name(service, other).or_else(|| numbered_name(other, service)) {
             return Some(format!("the name {name} works on one host only"));
         }
@@ -31,7 +33,8 @@ fn why_names_would_fail(service: &Service, all: &[Service]) -> Option<String> {
     None
 }
 
-/// A network of a service that other projects use, or that is meant for them.
+/// The name of a service's first network that is external, or that one of the `others`, the other
+/// projects, uses too.
 fn public_network<'a>(service: &'a Service, others: &[Neighbour]) -> Option<&'a String> {
     // Only Docker's own networks, such as `bridge`, give a service no aliases.
     let attachments = service.setup().networks.iter().filter(|attachment| !attachment.aliases.is_empty());
@@ -44,6 +47,7 @@ fn public_network<'a>(service: &'a Service, others: &[Neighbour]) -> Option<&'a 
 
 /// Why all containers of a service must run on the project's host. `None`: they may spread.
 fn why_to_stay_home(service: &Service, all: &[Service], others: &[Neighbour]) -> Option<String> {
+    // A global service needs several hosts, and so do replicas that each bind a port of their host.
     let fits_on_one_host =
         matches!(service.copies, Copies::Replicas(count) if count <= 1 || !service.has_host_port());
     if !fits_on_one_host {
@@ -83,6 +87,8 @@ pub(super) fn keep_together(services: &mut [Service], others: &[Neighbour]) -> V
 pub(super) fn check_names_resolve(services: &[Service]) -> Result<(), ApiError> {
     for client in services {
         let Some(why) = why_no_remote_names(client) else { continue };
+        // A service that is not spread runs on the project's host. A global one without constraints
+        // has a container on every host.
         let may_be_remote = |other: &&Service| {
             let are_both_at_home = !client.is_spread(services) && !other.is_spread(services);
             let is_everywhere =
@@ -104,7 +110,8 @@ fn present_containers(known: Option<&ProjectInfo>) -> impl Iterator<Item = &Cont
     known.into_iter().flat_map(|info| &info.runs).map(|run| &run.spec.container)
 }
 
-/// Whether a present container of the service has other labels than its new ones will.
+/// Whether a present container of the service has other labels than its new ones will. `known` is
+/// the project before this deploy.
 fn changes_labels(service: &Service, known: Option<&ProjectInfo>) -> bool {
     let labels = |container: &ContainerSpec| container.clone().without_marks().labels;
     let is_own = |container: &&ContainerSpec| {
@@ -139,8 +146,9 @@ pub(super) fn choose_update_orders(
     }
 }
 
-/// A network with other settings is created anew. Refuses that while containers are on it that the
-/// deploy does not replace, and returns notes otherwise.
+/// Returns a note for each network whose settings change, since such a network is created anew.
+/// Refuses the deploy if containers that it does not replace are on that network. `known` is the
+/// project before this deploy, and `others` are the other projects.
 pub(super) fn check_changed_settings(
     services: &[Service],
     known: Option<&ProjectInfo>,

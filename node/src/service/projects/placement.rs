@@ -22,6 +22,8 @@ pub(super) fn first_ready_host(hosts: &Hosts, preferred: &[Option<NodeId>]) -> O
 impl NodeApi {
     /// Sets the host of `deployment` as far as `--on` and existing data decide it. Returns the most
     /// likely host, whose engine can look up the project's images.
+    ///
+    /// A *pin* is a volume or folder that exists on one host only.
     pub(super) async fn place_project(
         &self,
         deployment: &mut Deployment,
@@ -43,6 +45,7 @@ impl NodeApi {
         }
 
         let recorded = known.and_then(|project| project.data.iter().find(|(pin, _)| pins.contains(pin)));
+        // If the project's record has some of the needed data, the project stays with that data.
         if let Some((pin, &data_host)) = recorded {
             let is_sent_elsewhere = deployment.home.is_some_and(|home| home != data_host);
             if request.move_without_data && is_away(&hosts, data_host) {
@@ -59,12 +62,14 @@ impl NodeApi {
         }
 
         let me = self.core.me;
-        let with_volumes = deployment.found.first().map(|(_, node)| *node);
-        let present = known.and_then(|project| project.home);
-        Ok(first_ready_host(&hosts, &[with_volumes, deployment.home, present, Some(me)]).unwrap_or(me))
+        let host_of_found_data = deployment.found.first().map(|(_, node)| *node);
+        let present_home = known.and_then(|project| project.home);
+        let preferred = [host_of_found_data, deployment.home, present_home, Some(me)];
+        Ok(first_ready_host(&hosts, &preferred).unwrap_or(me))
     }
 
-    /// The error for a deploy that would take a project away from `data_host`, which responds.
+    /// The error for a deploy that would take a project away from `data_host`, which has its volume
+    /// or folder `pin`.
     fn cannot_leave_data(&self, plan: &DataPlan<'_>, pin: &Pin, data_host: NodeId) -> ApiError {
         let has_volumes = |service: &model::Service| !service.container.named_volumes().is_empty();
         let remedy = match plan.known {
@@ -81,7 +86,8 @@ impl NodeApi {
     }
 
     /// Places a project whose record has none of the data that it needs. A host may still have that
-    /// data, as after `docker compose up`.
+    /// data, as after `docker compose up`. Sets `deployment.found` to the volumes and folders that
+    /// exist, each with its host. `pins` are those that the services need.
     async fn place_at_unrecorded_data(
         &self,
         deployment: &mut Deployment,
@@ -94,8 +100,9 @@ impl NodeApi {
         let chosen = deployment.home;
         let with_data = self.host_with_data(plan, services, chosen).await?;
         let with_data = with_data.filter(|node| is_ready(hosts, *node));
-        let running = plan.known.filter(|project| !project.services.is_empty());
-        let preferred = chosen.or(with_data).or(running.and_then(|project| project.home));
+        // A removed project keeps its record, but has no services.
+        let deployed = plan.known.filter(|project| !project.services.is_empty());
+        let preferred = chosen.or(with_data).or(deployed.and_then(|project| project.home));
 
         deployment.found = self.find_existing_volumes(pins, chosen, preferred.unwrap_or(me)).await?;
         deployment.home = chosen.or(with_data);
@@ -114,6 +121,7 @@ impl NodeApi {
 
     /// Refuses a deploy that needs data on two hosts, since it would wait without end. That happens
     /// when a project has moved while a service was not in its file: that service's data stayed.
+    /// `pins` are the volumes and folders that the new services need.
     pub(super) fn refuse_scattered_data(
         &self,
         project: &Project,
@@ -123,6 +131,7 @@ impl NodeApi {
     ) -> Result<(), ApiError> {
         let in_use = project.pins();
         let needed = project.data.iter().filter(|(pin, _)| pins.contains(pin));
+        // The present services use the first part. Only the new services need the second.
         let (still_used, used_again): (Vec<_>, Vec<_>) =
             needed.partition(|(pin, _)| in_use.contains_key(pin));
         let Some(&(_, &home)) = still_used.first() else { return Ok(()) };
@@ -147,7 +156,8 @@ impl NodeApi {
     }
 
     /// The volumes among `pins` that exist already, all from one host: the `chosen` one, or else
-    /// the only one that has any, or else the `preferred` one.
+    /// the only one that has any, or else the `preferred` one. Fails if no host is chosen, and
+    /// several have such volumes but the preferred one has none.
     async fn find_existing_volumes(
         &self,
         pins: &BTreeSet<Pin>,
@@ -168,8 +178,8 @@ impl NodeApi {
         }
 
         let nodes: BTreeSet<NodeId> = found.iter().map(|(_, node)| *node).collect();
-        let only = if nodes.len() == 1 { nodes.first() } else { nodes.get(&preferred) };
-        let host = chosen.or(only.copied());
+        let fallback = if nodes.len() == 1 { nodes.first() } else { nodes.get(&preferred) };
+        let host = chosen.or(fallback.copied());
         if host.is_none() && !nodes.is_empty() {
             let names: Vec<String> = nodes.iter().map(|node| self.node_name(*node)).collect();
             return Err(conflict(

@@ -49,6 +49,7 @@ fn span(first: u16, last: u16) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
+/// A range as users see it, such as `127.0.0.1:8000-8002->80-82`.
 fn describe_range(range: &PortRange<Binding>) -> String {
     let PortRange { key: binding, first, last } = range;
     let address = match binding.ip {

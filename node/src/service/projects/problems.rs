@@ -44,7 +44,8 @@ fn failed_deploy(project: &Project) -> Option<Problem> {
     Some(Problem::new(Code::DeployFailed, what, remedy).about([name]))
 }
 
-/// The jobs whose last run has failed, and those that a wrong clock keeps from running.
+/// One problem for each of the project's scheduled or manual jobs whose last run has failed, or
+/// that a wrong clock keeps from running.
 fn failed_jobs(project: &Project) -> Vec<Problem> {
     let name = &project.name;
     let one_offs = &project.daily.one_offs;
@@ -84,7 +85,8 @@ fn failed_automation(project: &Project) -> Option<Problem> {
     Some(Problem::new(Code::SourceFails, what, format!("see `longshore history {name}`")).about([name]))
 }
 
-/// The sessions of a group whose last recovery point has failed, and that still have data to save.
+/// One problem for each session of a group whose last recovery point has failed, and that still has
+/// data to save. A *session* is the record of a project's backups and volumes.
 fn failed_points(state: &PartitionState) -> Vec<Problem> {
     let mut all = Vec::new();
     for session in state.sessions().all() {
@@ -115,7 +117,8 @@ fn unserved_ports(proxy: &ProxyState) -> Option<Problem> {
     Some(Problem::new(Code::PortUnserved, what, "free the port, or publish another one"))
 }
 
-/// One problem for all ports about which a host's firewall gives cause for this `kind` of remark.
+/// One problem with this `code` for all of a proxy's remarks of this `kind` about the host's
+/// firewall. It quotes the first remark. `None`: there is no such remark.
 fn firewall_problem(proxy: &ProxyState, kind: RemarkKind, code: Code) -> Option<Problem> {
     let mut alike = proxy.remarks.iter().filter(|remark| remark.kind == kind);
     let PortRemark { project, what, remedy, .. } = alike.next()?;
@@ -123,6 +126,7 @@ fn firewall_problem(proxy: &ProxyState, kind: RemarkKind, code: Code) -> Option<
     Some(Problem::new(code, format!("{what} of the project {project}{more}"), remedy))
 }
 
+/// A problem if a service has kept its old image, because its registry has refused the login.
 fn refused_login(project: &Project) -> Option<Problem> {
     let service = project.services.iter().find(|service| *service.setup().compose.is_login_refused)?;
     let name = &project.name;
@@ -159,6 +163,7 @@ impl NodeApi {
         }
         all.extend(self.ingress_problems());
 
+        // These are containers outside a project that can write to the project's data.
         for what in foreign_writers {
             let remedy = "remove it with `docker rm -f`, or deploy with --take-over if it is Compose's";
             all.push(Problem::new(Code::ForeignWriter, what, remedy));
@@ -191,8 +196,9 @@ impl NodeApi {
         all
     }
 
-    /// A problem if this host has frozen containers because it was cut off. Another host may take
-    /// over their data once the lease has ended.
+    /// A problem if this host has frozen containers because it was cut off. Its *lease* is its
+    /// time-limited right to run containers with automatic failover. Once the lease has ended,
+    /// another host may take over their data.
     fn lease_problem(&self) -> Option<Problem> {
         let has_frozen = !self.work.projects.hosting().frozen.ids().is_empty();
         // The containers stay frozen for a while after the host is back, since a new lease may have
@@ -208,6 +214,7 @@ impl NodeApi {
         })
     }
 
+    /// One problem for all services that are `down` on `node`. `None`: there are none.
     fn containers_down(&self, node: NodeId, down: &ServiceNames) -> Option<Problem> {
         let (first_project, _) = down.first()?;
         let remedy = format!("see `longshore ls {first_project}`");
@@ -244,7 +251,9 @@ impl NodeApi {
         [self.failures_in(replicas), self.project_faults()].concat()
     }
 
-    /// The part of [`Self::project_failures`] that the replicated state of these groups shows.
+    /// The problems that the replicated state of these groups shows: failed deploys, jobs and
+    /// recovery points, refused logins, and lost writes. Leaves out the deploys and jobs of
+    /// projects that only test a recovery point.
     pub(in crate::service) fn failures_in(&self, replicas: Vec<(GroupId, PartitionReplica)>) -> Vec<Problem> {
         let mut all = self.set_aside_problems(&replicas);
         for (_, replica) in replicas {

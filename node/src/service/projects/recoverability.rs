@@ -30,8 +30,9 @@ fn project_after(
     rehearsal.project_info()
 }
 
-/// Whether a service already runs on `node` without a path that is not required, as after
-/// `--without-paths`. It can then still be updated.
+/// Whether a service already runs on `node` with a mount of `path`, and does not require that path.
+/// The caller knows that `node` lacks the path, as after `--without-paths`. Such a service can
+/// still be updated.
 fn runs_without(info: &ProjectInfo, service: &Service, path: &str, node: NodeId) -> bool {
     let mut runs_there =
         info.runs_of(&service.name).filter(|run| run.wanted().any(|(_, copy)| copy.node == node));
@@ -42,6 +43,7 @@ fn runs_without(info: &ProjectInfo, service: &Service, path: &str, node: NodeId)
 /// Refuses a deploy if each host on which a service may run lacks one of its absolute paths.
 fn check_paths(info: &ProjectInfo, fleet: &[Candidate], request: &DeployRequest) -> Result<(), ApiError> {
     let project = &info.project;
+    // `--on` or data on a host fixes the project's host, which is called its home.
     let is_home_fixed = request.on.is_some() || !project.pins().is_empty();
     for service in &project.services {
         let must_run_at_home = is_home_fixed && !service.is_spread(&project.services);
@@ -77,17 +79,19 @@ impl NodeApi {
         deployment: &mut Deployment,
         known: Option<&ProjectInfo>,
     ) -> Result<Vec<String>, ApiError> {
+        // `None`: the log will refuse the deploy, and say why.
         let Some(mut info) = project_after(deployment, session, known) else { return Ok(Vec::new()) };
-        let recorded = (*info.project.survey).clone();
+        let recorded_survey = (*info.project.survey).clone();
         if request.move_without_data {
             // The project gives up what its former host had at these paths.
             info.project.survey.paths.clear();
         }
         let survey = self.work.projects.survey_hosts(&info).await;
         // `None` leaves the record as it is.
-        *deployment.survey = if survey == recorded { None } else { Some(survey.clone()) };
+        *deployment.survey = if survey == recorded_survey { None } else { Some(survey.clone()) };
         *info.project.survey = survey;
 
+        // These are all members, also those that do not respond at the moment.
         let fleet = self.work.points.fleet_at_its_best();
         check_paths(&info, &fleet, request)?;
 

@@ -14,11 +14,13 @@ use crate::core::credentials::keep_sealed;
 use crate::service::NodeApi;
 use crate::service::keys::router_error;
 
-/// The present services of a project, for a deploy that leaves all alone except those in `names`
-/// and those that restart with them.
+/// The present services of a project, for a deploy that includes only those in `names` and those
+/// that restart with them. The others are marked as *left alone*: the deploy neither checks nor
+/// starts their containers.
 pub(super) fn services_for_redeploy(info: &ProjectInfo, names: &BTreeSet<&String>) -> Vec<model::Service> {
     let mut services = info.project.services.clone();
     for service in &mut services {
+        // `shares` names the services whose namespaces or volumes this one uses.
         let restarts_along =
             service.ties.restarts_with.iter().chain(&service.shares).any(|other| names.contains(other));
         let is_included = names.contains(&service.name)
@@ -30,7 +32,8 @@ pub(super) fn services_for_redeploy(info: &ProjectInfo, names: &BTreeSet<&String
     services
 }
 
-/// Gives a service of an earlier deploy what a rollback leaves as it is today.
+/// Prepares a service of an earlier deploy for a rollback. Clears that deploy's own marks, and
+/// takes from today's `project` what a rollback must not undo: restarts, and folders with data.
 fn keep_present_state(service: &mut model::Service, project: &Project) {
     let Some(setup) = service.container.service.as_deref_mut() else { return };
     setup.compose.is_left_alone = false;
@@ -41,9 +44,11 @@ fn keep_present_state(service: &mut model::Service, project: &Project) {
     // A rollback brings back the user's files, but data stays where and as it is.
     for source in &mut setup.data.sources {
         let mut present = project.services.iter().flat_map(|service| &service.setup().data.sources);
-        let Some(now) = present.find(|now| now.path == source.path) else { continue };
-        if now.is_data || *now.only_adds || now.in_place != source.in_place {
-            source.clone_from(now);
+        let Some(today) = present.find(|today| today.path == source.path) else { continue };
+        // `only_adds`: the folder has files that no commit has. `in_place`: the host and path of
+        // the user's own folder, if containers use that.
+        if today.is_data || *today.only_adds || today.in_place != source.in_place {
+            source.clone_from(today);
         }
     }
 }
@@ -82,7 +87,8 @@ fn has_done_its_work(info: &ProjectInfo, service: &model::Service) -> bool {
     let project = &info.project;
     let is_done = project.completed.contains(&service.version())
         || info.runs_of(&service.name).any(|run| project.is_done(run));
-    project.is_job(&service.name) || (is_done && !service.has_ports())
+    let is_awaited_to_complete = project.is_job(&service.name);
+    is_awaited_to_complete || (is_done && !service.has_ports())
 }
 
 /// The names of the services that a restart is for. No `names` mean all long-running ones.
@@ -114,7 +120,8 @@ fn services_to_restart<'a>(
 }
 
 impl NodeApi {
-    /// Asks the present policy about services that an earlier deploy has pinned.
+    /// Asks the present policy about services of an earlier deploy, whose images are already pinned
+    /// to digests.
     pub(super) async fn authorize_deployed(
         &self,
         name: &SessionId,
@@ -156,8 +163,10 @@ impl NodeApi {
             }
         }
 
+        // The group refuses the deploy if the project has another revision by then.
         new.after = project.revision;
         new.origin.clone_from(&project.origin);
+        // The deploy needs the formats and the rules of release 0.15.0.
         *new.is_of_0_15 = true;
         new.secrets_revision = new.secrets_revision.max(project.secrets_revision);
         *new.provenance = Some(Provenance { cause, by: Some(self.principal()), ..Provenance::default() });
@@ -176,7 +185,8 @@ impl NodeApi {
         })
     }
 
-    /// Deploys a changed copy of the present services.
+    /// Deploys a changed copy of the present services. The policy is not asked about those that are
+    /// *left alone*, which the deploy neither checks nor starts.
     pub(super) async fn redeploy(
         &self,
         info: &ProjectInfo,
@@ -210,7 +220,9 @@ impl NodeApi {
         self.redeploy(info, services, Cause::Restart).await
     }
 
-    /// Deploys the services of an earlier deploy again. The data stays as it is.
+    /// Deploys the services of an earlier deploy again. The data stays as it is. `to` is the number
+    /// of that deploy; `None` means the last good one that differs from the present one.
+    /// `on_data_notes` says whether warnings about the data turn the rollback into a dry run.
     pub(super) async fn begin_rollback(
         &self,
         info: &ProjectInfo,
@@ -311,7 +323,8 @@ impl NodeApi {
         networks::check_changed_settings(services, Some(info), &others)?;
         networks::choose_update_orders(services, Some(info), &others);
 
-        // The project may have moved since, without the data of a service that returns now.
+        // The project may have moved since, without the data of a service that returns now. A *pin*
+        // is a volume or folder that exists on one host only.
         let pins = services.iter().flat_map(model::Service::pins).collect();
         self.refuse_scattered_data(project, &pins, &DeployRequest::default(), &self.work.projects.hosts())
     }
@@ -322,6 +335,8 @@ impl NodeApi {
         let mut notes = vec![format!("{name} returns to the services of deploy {to}")];
 
         let first_undone = project.daily.deploys.iter().find(|entry| entry.revision > to);
+        // The newest intact recovery point from before that deploy would undo its effect on the
+        // data.
         if let Some(undone) = first_undone
             && !project.data.is_empty()
         {
@@ -340,6 +355,7 @@ impl NodeApi {
         }
 
         let automation = &project.daily.automation;
+        // The project follows a repository, or updates images on a schedule.
         if automation.git.is_some() || !automation.tags.is_empty() {
             notes.push(format!("automatic deploys wait for `longshore resume {name}`"));
         }

@@ -71,7 +71,7 @@ pub(super) fn redirects_to_itself<'a>(route: &Route, mut all: impl Iterator<Item
 }
 
 /// Checks the headers that a route sets, under `key` in the file. Returns them with lower-case
-/// names. A header without a value is removed.
+/// names. An empty value becomes `None`, which makes the proxy remove that header.
 fn header_rules(
     key: &str,
     given: &BTreeMap<String, Option<String>>,
@@ -142,6 +142,7 @@ pub(super) fn add(route: &mut Route, given: &api::RouteOptions) -> Result<(), St
         answer_ms: given.response_ms,
         gate_cookies: given.forward_auth_cookies.clone(),
         delegates: delegates(route, &given.delegate)?,
+        // `set_redirect` has set this already.
         redirect_path: route.options.redirect_path.take(),
         lender: None,
     };

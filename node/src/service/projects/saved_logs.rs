@@ -60,6 +60,7 @@ impl NodeApi {
         // Logs outlive their project. So only an empty answer is a reason to check the names.
         if logs.is_empty() && silent.is_empty() {
             let info = self.project_named(&filter.project).await?;
+            // This only refuses an unknown service.
             chosen(&info.project, filter.service.as_slice())?;
         }
 

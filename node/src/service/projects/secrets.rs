@@ -57,6 +57,7 @@ pub(super) fn secret_mount(
         return Err(invalid(format!("{variable:?} is not the name of a variable")));
     }
 
+    // A secret of the fleet without an entry here is for all projects.
     if value.is_none()
         && let Some(patterns) = state.secret_projects.get(&name)
         && !matches_any(patterns, project)
@@ -158,7 +159,8 @@ impl NodeApi {
     }
 
     /// Sets the patterns of the projects that may use a secret. A project that uses the secret
-    /// already would still get its new values, so the patterns cannot leave it out.
+    /// already would still get its new values, so the patterns cannot leave it out. No patterns
+    /// mean all projects.
     pub(super) async fn store_sharing(
         &self,
         name: String,
@@ -168,6 +170,7 @@ impl NodeApi {
         self.require_format(FormatLevel::V0_17).await?;
         let view = self.secret_named(&name).await?;
 
+        // Each entry of `used_by` begins with `PROJECT/`.
         let mut users = view.used_by.iter().filter_map(|user| user.split('/').next());
         if let Some(user) = users.find(|user| !projects.is_empty() && !matches_any(&projects, user)) {
             let error = ApiError::new(ErrorCode::Conflict, format!("the secret {name} is used by {user}"));
@@ -192,6 +195,7 @@ impl NodeApi {
             return Err(error.hint(hint.as_deref().unwrap_or("deploy these services without it first")));
         }
 
+        // A command without a value removes the secret.
         let removal = SecretCommand { name, sealed: None, unix_ms: Runtime::unix_time_ms() };
         self.propose(Command::Secret(Box::new(removal))).await?;
         Ok(view)

@@ -156,8 +156,8 @@ fn tar_hook(given: ServicePoint) -> Result<model::TarHook, ApiError> {
 }
 
 /// Lets a container use the namespaces or volumes of other services' containers. The file names
-/// services, and the engine needs containers: `names` has the container of each service with only
-/// one.
+/// services, and the engine needs containers. `names` maps each service that has exactly one
+/// container to that container's name.
 fn share(
     container: &mut RunRequest,
     shares: &[ServiceShare],
@@ -205,6 +205,8 @@ struct OwnBuild {
     image: String,
 }
 
+/// The build of a service's own image, with the name of that image. `None`: the service has no
+/// `build`.
 fn own_build(
     project: &SessionId,
     request: &ServiceRequest,
@@ -219,8 +221,9 @@ fn own_build(
     Some(OwnBuild { build, image: built_name(&owner, builds_of(request), &inputs.bases) })
 }
 
-/// Gives each build its first tag, which changes with all that makes its image. `inputs` has the
-/// base images for each of `requests`.
+/// Gives each build its first tag, which changes with all that makes its image. A service's
+/// `earlier_builds` make the images that its own build needs. `inputs` has the base images for each
+/// of `requests`.
 fn name_builds(
     project: &SessionId,
     requests: &mut [ServiceRequest],
@@ -280,8 +283,9 @@ impl NodeApi {
         // The builds come first, since they decide which image a container has.
         let mut requests = deploy.services.clone();
         let inputs = self.choose_builds(&mut requests, deploy.on.as_deref(), known).await;
-        let has_host = self.caller.rights.has(Permission::Host);
-        let naming = if has_host { ImageNaming::AfterContainer } else { ImageNaming::AfterService };
+        let has_host_permission = self.caller.rights.has(Permission::Host);
+        let naming =
+            if has_host_permission { ImageNaming::AfterContainer } else { ImageNaming::AfterService };
         name_builds(project, &mut requests, &inputs, naming);
 
         let container_names = single_containers(project, &requests);
@@ -434,7 +438,7 @@ fn container(
     container.labels.insert("com.docker.compose.service".to_owned(), request.name.clone());
     container.labels.insert(SESSION_LABEL.to_owned(), project.as_str().to_owned());
 
-    // Such a volume ties the project to no host: each host has its own, or all hosts share it.
+    // A *loose* volume ties the project to no host: each host has its own, or all hosts share it.
     let is_loose = |name: &&str| {
         request.global || request.volumes.iter().any(|volume| volume.shared && volume.name == *name)
     };

@@ -19,7 +19,7 @@ pub(super) fn other_projects(name: &SessionId, all: &[ProjectInfo]) -> Vec<Neigh
     all.iter().filter(|info| info.project.name != *name).filter_map(|info| info.project.neighbour()).collect()
 }
 
-/// The jobs that take other projects along with a move or a failover.
+/// The data jobs that take other projects along with a move or a failover.
 #[derive(Default)]
 struct CompanionJobs {
     jobs: Vec<CompanionJob>,
@@ -36,8 +36,11 @@ fn companions_with_data<'a>(name: &SessionId, all: &'a [Neighbour]) -> Vec<&'a N
 }
 
 impl NodeApi {
-    /// Sends a new project without data to the host of the projects on its networks, and refuses an
-    /// `--on` that would part them. Returns that host if it was chosen here, and takes new work.
+    /// Sends a new project without data to the host of its *neighbours*, the projects on its
+    /// networks. Refuses an `--on` that would part them. Returns that host if this call has chosen
+    /// it, and the host takes new work.
+    ///
+    /// `known` is the project before this deploy, and `others` are all other projects.
     pub(super) fn join_neighbours(
         &self,
         deployment: &mut Deployment,
@@ -48,6 +51,7 @@ impl NodeApi {
     ) -> Result<Option<NodeId>, ApiError> {
         let has_data =
             |project: &Project| services.iter().any(|service| !project.data_of(service).is_empty());
+        // A project with data runs where its data is.
         if !deployment.found.is_empty() || known.is_some_and(has_data) {
             return Ok(None);
         }
@@ -55,15 +59,16 @@ impl NodeApi {
         // Of the projects on these networks, the one that is hardest to move chooses the host.
         let hosts = self.work.projects.hosts();
         let networks = Neighbour::networks_of(services);
+        // Without a host and without data, this project follows any neighbour.
         let own = Neighbour { name: String::new(), networks, hold: Hold::Nothing, home: None, standby: None };
         let is_lost = |node| hosts.state(node) == HostState::Lost;
-        let Some(guide) = own.guide(others, is_lost) else { return Ok(None) };
-        let Some(home) = guide.home else { return Ok(None) };
+        let Some(followed) = own.guide(others, is_lost) else { return Ok(None) };
+        let Some(home) = followed.home else { return Ok(None) };
 
         if let Some(chosen) = deployment.home {
             let has_companion_there = own.companions(others).iter().any(|other| other.home == Some(chosen));
             if request.on.is_some() && !has_companion_there {
-                return Err(self.cannot_leave_neighbour(guide, home));
+                return Err(self.cannot_leave_neighbour(followed, home));
             }
             return Ok(None);
         }
@@ -108,8 +113,9 @@ impl NodeApi {
         sentences
     }
 
-    /// Begins a job of a session. A move or a failover takes along the projects with data that
-    /// share a network and the host with it; those without data follow by themselves.
+    /// Begins a data job, such as a backup, a restore or a move, for the project `name`. A move or
+    /// a failover takes along its *companions*: the projects with data that share a network and the
+    /// host with it. Those without data follow by themselves.
     pub(in crate::service) async fn submit_jobs(
         &self,
         name: SessionId,
@@ -123,14 +129,14 @@ impl NodeApi {
         }
 
         // A dry run chooses the destination, so that all projects get the same one.
-        let trial = JobSubmission { dry_run: true, ..asked.clone() };
-        let to = Box::pin(self.submit_job(name.clone(), trial)).await?.to;
+        let dry_run = JobSubmission { dry_run: true, ..asked.clone() };
+        let to = Box::pin(self.submit_job(name.clone(), dry_run)).await?.to;
         let asked = JobSubmission { to: Some(to), ..asked };
 
         // A move begins only if all projects can follow. A failover must not wait for one that cannot.
         if asked.kind == JobKind::Move {
-            let trial = JobSubmission { dry_run: true, ..asked.clone() };
-            check_all_can_move(&name, &self.submit_for_companions(&companions, &trial).await?.jobs)?;
+            let dry_run = JobSubmission { dry_run: true, ..asked.clone() };
+            check_all_can_move(&name, &self.submit_for_companions(&companions, &dry_run).await?.jobs)?;
         }
 
         let mut plan = Box::pin(self.submit_job(name, asked.clone())).await?;
@@ -140,7 +146,8 @@ impl NodeApi {
         Ok(plan)
     }
 
-    /// Submits the same job for each companion. A refusal of one does not stop the others.
+    /// Submits the same data job for each of `companions`, the projects that must change hosts
+    /// along with another one. A refusal of one does not stop the others.
     async fn submit_for_companions(
         &self,
         companions: &[&Neighbour],
@@ -165,10 +172,12 @@ impl NodeApi {
     }
 }
 
-fn check_all_can_move(name: &SessionId, jobs: &[CompanionJob]) -> Result<(), ApiError> {
-    let Some(why) = jobs.iter().find_map(|job| job.refusal.as_deref()) else { return Ok(()) };
+/// Refuses to move the project `name` if the data job of a project that must move along was
+/// refused.
+fn check_all_can_move(name: &SessionId, data_jobs: &[CompanionJob]) -> Result<(), ApiError> {
+    let Some(why) = data_jobs.iter().find_map(|job| job.refusal.as_deref()) else { return Ok(()) };
     let stuck =
-        Vec::from_iter(jobs.iter().filter(|job| job.refusal.is_some()).map(|job| job.session.as_str()));
+        Vec::from_iter(data_jobs.iter().filter(|job| job.refusal.is_some()).map(|job| job.session.as_str()));
     let message = format!("{name} shares a network with {}, which cannot move: {why}", list_names(&stuck));
     Err(conflict(message, "nothing was changed"))
 }

@@ -19,7 +19,8 @@ struct SpotUse {
     writers: Vec<String>,
 }
 
-/// The folders that a project's services mount, and the other spots that have data.
+/// The folders that a project's services mount, and the other spots that have data. A *spot* is a
+/// mount of a relative path or of an anonymous volume.
 fn mounted_spots(info: &ProjectInfo) -> BTreeMap<ProjectSpot, SpotUse> {
     let mut all = BTreeMap::new();
     for service in &info.project.services {
@@ -48,6 +49,7 @@ impl NodeApi {
     /// Where a project's folders and anonymous volumes are. Single files count once they have data.
     pub(super) async fn store_views(&self, info: &ProjectInfo, hosts: &Hosts) -> Vec<StoreView> {
         let project = &info.project;
+        // A *spot* is such a mount. A project without services has been removed.
         let spots = if project.services.is_empty() {
             self.spots_after_down(project).await
         } else {
@@ -56,8 +58,9 @@ impl NodeApi {
 
         let mut views = Vec::new();
         for (key, SpotUse { volume, writers }) in spots {
-            let given = project.stores.written.get(&key);
-            let data_host = given.and_then(|given| project.data.get(&Pin::of_volume(given))).copied();
+            // Only a spot with data has an entry: the name of its volume before any restore.
+            let original_name = project.stores.written.get(&key);
+            let data_host = original_name.and_then(|name| project.data.get(&Pin::of_volume(name))).copied();
             let Some(node) = data_host.or(project.home) else { continue };
             let (_, spot) = key;
             let is_volume = matches!(spot, Spot::Volume(_));
@@ -85,7 +88,8 @@ impl NodeApi {
         views
     }
 
-    /// The spots in which a removed project has left data.
+    /// The spots (relative paths and anonymous volumes) in which a removed project has left data.
+    /// Empty if the record of its volumes, its *session*, cannot be read.
     async fn spots_after_down(&self, project: &Project) -> BTreeMap<ProjectSpot, SpotUse> {
         let mut all = BTreeMap::new();
         if project.stores.written.is_empty() {

@@ -13,7 +13,8 @@ impl NodeApi {
     pub(super) async fn gather_usage(&self, name: &str, span: UsageSpan) -> Result<ProjectUsage, ApiError> {
         self.require_format(FormatLevel::V0_29).await?;
         let deploys = self.project_named(name).await?.project.history();
-        // Earlier samples are those of a removed project with the same name.
+        // Samples from before the first deploy are those of a removed project with the same name.
+        // If the history has lost that deploy, all samples count.
         let created_ms =
             deploys.first().filter(|deploy| deploy.revision == 1).map_or(0, |deploy| deploy.unix_ms);
 

@@ -26,6 +26,7 @@ fn state_of(info: &ProjectInfo) -> ProjectState {
         Phase::Deployed => ProjectState::Deployed,
         Phase::RolledBack => ProjectState::RolledBack,
         Phase::Incomplete => ProjectState::Incomplete,
+        // The removal is complete once the project has no addresses and no containers on record.
         Phase::Removed if info.project.addresses.is_empty() && info.runs.is_empty() => ProjectState::Removed,
         Phase::Removed => ProjectState::Removing,
     }
@@ -36,12 +37,15 @@ fn is_settled(info: &ProjectInfo) -> bool {
     !info.project.phase.is_rolling() && !info.project.services.is_empty()
 }
 
-/// The container of a copy, among those that its host has reported.
+/// The container that the host of `copy` has reported for it. A *copy* is the record of one
+/// container. `None`: the host has not answered, or has no such container.
 fn container_of<'a>(copy: &KeptCopy, seen: &'a BTreeMap<NodeId, Seen>) -> Option<&'a SeenContainer> {
     seen.get(&copy.node)?.containers.iter().rfind(|container| container.origin.sub == copy.part)
 }
 
-/// The state of a container in words. The record decides first, and then what its host has seen.
+/// The state of a container in words. The record decides first, and then what its host has `seen`.
+/// `copy` is the record of the container, and `run` is that of the set of equal containers to which
+/// it belongs.
 fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: &BTreeMap<NodeId, Seen>) -> String {
     let container = container_of(copy, seen);
     let is_running = container.is_some_and(|container| container.running_ms.is_some());
@@ -53,6 +57,7 @@ fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: &BTreeM
         CopyState::Down { why, .. } => return container_state::down(why),
         CopyState::Starting => "starting",
         _ if !seen.contains_key(&copy.node) => {
+            // Planted bug: a container on a host that does not answer is shown as running.
             longshore_core::mutant!("call-a-silent-host-running" => return "running".to_owned());
             "unknown"
         }
@@ -86,6 +91,7 @@ fn missing_listeners(info: &ProjectInfo, seen: &BTreeMap<NodeId, Seen>) -> Vec<S
     }
     let warning = |service: &model::Service| {
         let runs = info.runs_of(&service.name).filter(|run| !run.stopped);
+        // A copy is the record of one container. While it relocates, its previous container serves.
         let mut serving = runs.flat_map(|run| &run.copies).filter(|copy| !copy.is_relocating());
         let port = serving.find_map(|copy| container_of(copy, seen)?.unserved_port(service))?;
         let setting = if service.web.routes.is_empty() { "`ports`" } else { "`x-longshore: {port: NUMBER}`" };
@@ -187,7 +193,8 @@ impl NodeApi {
         let project = &info.project;
         let projects = &self.work.projects;
         let mut seen = projects.look_at(info, hosts_to_ask(info, hosts)).await;
-        // The leader's own planning function tells what each service waits for.
+        // The leader's own planning function tells what each service waits for. With `|_| false`,
+        // it does not stop before it has asked all hosts that the plan depends on.
         let mut plan = projects.plan(info, hosts, &mut seen, |_| false).await;
         let may_read_output = self.may_read_output_of(project);
         let outdated = project.outdated_services(&Vec::from_iter(&info.runs));
@@ -197,6 +204,7 @@ impl NodeApi {
         for service in &project.services {
             let mut view = self.service_view(info, service, &seen);
             view.waiting = plan.waits.remove(&service.name);
+            // Only containers of other versions run, and these do not count as ready.
             if outdated.contains(&service.name.as_str()) {
                 view.ready = 0;
             }
@@ -268,6 +276,8 @@ impl NodeApi {
         })
     }
 
+    /// The view of a service or a job, from the record and from what the hosts have `seen`. The
+    /// caller fills in `waiting`.
     fn service_view(
         &self,
         info: &ProjectInfo,
@@ -279,11 +289,13 @@ impl NodeApi {
             if service.is_on_demand() { Vec::new() } else { self.container_views(info, service, seen) };
         let wanted = match service.copies {
             Copies::Replicas(count) => count,
+            // One for each host that has a container, and at least one.
             Copies::Global => {
                 let nodes: BTreeSet<&String> = containers.iter().map(|container| &container.node).collect();
                 nodes.len().max(1) as u32
             }
         };
+        // A service that has done its work counts as ready, although it has no container left.
         let ready = if info.project.has_completed(service, info.runs.iter()) {
             wanted
         } else {
@@ -306,7 +318,8 @@ impl NodeApi {
         }
     }
 
-    /// The containers of a service, also those of other versions during an update.
+    /// The containers of a service, also those of other versions during an update. A *run* is the
+    /// record of a set of equal containers, and a *copy* is one of these.
     fn container_views(
         &self,
         info: &ProjectInfo,

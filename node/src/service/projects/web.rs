@@ -72,7 +72,8 @@ fn declared_ports(service: &Service) -> BTreeSet<u16> {
     ports
 }
 
-/// Reads a route without its logins and options.
+/// Reads a route without its logins and options. A route that names no port gets the first port
+/// that the service declares.
 fn route(project: &str, service: &Service, given: &ServiceRoute) -> Result<Route, String> {
     let domain = domain_name(&given.domain)?;
     let ports = declared_ports(service);
@@ -128,6 +129,7 @@ fn scale_policy(service: &Service, given: &ServiceScale) -> Result<ScalePolicy, 
     let goal = match (given.cpu_per_mille, given.memory_per_mille, given.requests) {
         (Some(share), None, None) if service.container.cpu_millis.is_some() => Goal::Cpu(share),
         (None, Some(share), None) if service.container.memory_bytes.is_some() => Goal::Memory(share),
+        // The goal is in thousandths of a request a second.
         (None, None, Some(rate)) if !service.web.routes.is_empty() => Goal::Requests(u64::from(rate) * 1_000),
         _ => {
             return Err(mistake(
@@ -228,6 +230,7 @@ fn duplicate_route(url: &str, one: &Service, other: &Service) -> String {
     if one.name == other.name {
         return format!("{url} has two routes");
     }
+    // A service that is *left alone* is from an earlier deploy, and this one does not include it.
     let left_alone = [one, other].into_iter().find(|service| service.setup().compose.is_left_alone);
     let remedy =
         left_alone.map(|service| format!("; {} is not in this deploy, and --prune removes it", service.name));
@@ -276,6 +279,8 @@ struct WebChecker<'a> {
 }
 
 impl<'a> WebChecker<'a> {
+    /// Checks the routes, the canary and the scaling of one service. Remembers its URLs, so that
+    /// no later service can have the same.
     fn check(&mut self, service: &'a Service) -> Result<(), String> {
         let Web { routes, canary } = &*service.web;
         for url in routes.iter().map(url_of) {

@@ -65,12 +65,13 @@ impl Polls {
         };
     }
 
-    /// Keeps the last poll of one project out of `earlier`, whose other entries are forgotten.
+    /// Moves the last poll of one project from `earlier` into these polls.
     pub(super) fn take_over(&mut self, earlier: &mut Self, project: &SessionId) {
         self.0.extend(earlier.0.remove_entry(project));
     }
 
-    /// `None`: the project follows no repository, or was polled a short while ago.
+    /// The poll that is due for a project. `None`: the project follows no repository, or was polled
+    /// a short while ago.
     pub(super) fn due_poll(&self, project: &Project) -> Option<Action> {
         let source = project.daily.automation.git.as_ref()?;
         match self.0.get(&project.name) {
@@ -78,6 +79,7 @@ impl Polls {
             Some(last) if !source.is_asked => {
                 last.is_next_due().then_some(Action::Poll { last_poll: Some(last.began) })
             }
+            // Without a last poll, it sorts before the other polls.
             _ => Some(Action::Poll { last_poll: None }),
         }
     }
@@ -124,8 +126,11 @@ impl AutoDeployer {
             // The deploy itself has put its commit on record.
             Ok(Head::Deployed) => return Ok(outcome),
             Ok(Head::Known) => {}
+            // The commit itself is wrong. It stays on record, so that no poll tries it again.
             Err(GitError::Lasting(why)) => state.refusal = Some(clipped(why)),
             Err(GitError::Passing(why)) => {
+                // `deploy_head` has noted a new commit, so the error came after the poll had found
+                // it.
                 if state.commit != source.state.commit {
                     outcome = PollOutcome::CommitFailed;
                 }
@@ -135,12 +140,15 @@ impl AutoDeployer {
             }
         }
 
+        // A user who has asked for the poll waits for its result, even if nothing has changed.
         if state != source.state || source.is_asked {
             self.record(&project.name, AutomationChange::Looked { stamp, state, is_final: true }).await?;
         }
         Ok(outcome)
     }
 
+    /// Asks the repository for its newest commit, and deploys that if it is new. Notes the commit
+    /// and the ssh server's keys in `findings`, even if a later step fails.
     async fn deploy_head(
         &self,
         name: &SessionId,
@@ -169,6 +177,8 @@ impl AutoDeployer {
                 is_final: false,
             };
             self.record(name, looked).await?;
+            // That change has raised the record's stamp, and the record refuses results with an
+            // older one.
             findings.stamp += 1;
         }
 

@@ -122,7 +122,8 @@ fn clipped(mut why: String) -> String {
 }
 
 impl AutoDeployer {
-    /// Never returns. Each project has at most one task at a time.
+    /// Once a second, starts the tasks that are due. Each project has at most one task at a time.
+    /// Never returns.
     pub(crate) async fn run(self) {
         let mut running = FuturesUnordered::new();
         let mut busy_projects = BTreeSet::new();
@@ -163,6 +164,7 @@ impl AutoDeployer {
                     let name = &project.name;
                     let automation = &project.daily.automation;
                     polls.take_over(&mut earlier_polls, name);
+                    // An order names the newer images that a user or a schedule wants deployed.
                     if automation.order.is_some() {
                         due.insert(Task { action: Action::Update, project: name.clone() });
                     }
@@ -187,6 +189,7 @@ impl AutoDeployer {
             });
         }
 
+        // No check of tags is due while the fleet's time is not known.
         if !tag_checks_ms.is_empty()
             && let Some(now_ms) = self.projects.fleet_unix_ms()
         {
@@ -210,7 +213,8 @@ impl AutoDeployer {
         }
     }
 
-    /// A task that fails before it has recorded its result becomes due again.
+    /// Carries out one task on the project's newest record. A task that fails before it has
+    /// recorded its result becomes due again.
     async fn run_task(&self, Task { action, project }: Task) -> EndedTask {
         let attempt = async {
             let info = self.api.read_project(&project).await?;

@@ -39,6 +39,7 @@ struct DueCheck<'a> {
     tag: TagWatch,
 }
 
+/// The services whose update schedule has become due since their last check.
 fn due_checks(project: &Project, now_ms: u64) -> Vec<DueCheck<'_>> {
     let mut checks = Vec::new();
     for WatchedService { service, schedule, tag } in watched_services(project) {
@@ -50,8 +51,9 @@ fn due_checks(project: &Project, now_ms: u64) -> Vec<DueCheck<'_>> {
     checks
 }
 
-/// Notes the `newer` digest that the registry has for a tag. Returns that digest once the tag has
-/// had it for `min_age_ms`, unless an update has already tried it.
+/// Notes the `newer` digest that the registry has for a tag; `None` means that it has no newer one.
+/// Returns that digest once the tag has had it for `min_age_ms`, unless an update has already tried
+/// it.
 fn digest_to_deploy(tag: &mut TagWatch, newer: Option<String>, min_age_ms: u64) -> Option<String> {
     let known = tag.newer.take();
     let digest = newer?;
@@ -98,6 +100,7 @@ impl AutoDeployer {
             let mut not_due = automation.tags.iter().filter(|(service, _)| !tags.contains_key(*service));
             failure = not_due.find_map(|(_, tag)| (*tag.failure).clone());
         }
+        // The update gets the rights of the user who has last deployed a file.
         let order = match automation.deployer.clone() {
             Some(by) if !digests.is_empty() => {
                 Some(UpdateOrder { revision: project.revision, digests, by, skips_point: false })
@@ -117,6 +120,7 @@ impl AutoDeployer {
         if matches!(error.code, ErrorCode::NoQuorum | ErrorCode::OutcomeUnknown) {
             return Err(error);
         }
+        // `orders` counts the orders, so it is the number of this one.
         let give_up = AutomationChange::GiveUp { order: automation.orders, why: sentence(error) };
         self.record(&project.name, give_up).await
     }

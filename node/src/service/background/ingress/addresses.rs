@@ -56,6 +56,7 @@ fn http_port(ingress: &Ingress) -> u16 {
 }
 
 impl IngressReconciler {
+    /// The members that are not drained, each with the address of its proxy.
     fn active_hosts(&self) -> Vec<ActiveHost> {
         self.core.group.with_state(|state| {
             let port = http_port(&state.ingress);
@@ -69,7 +70,9 @@ impl IngressReconciler {
         })
     }
 
-    /// Never returns. Followers time the holder's silence too, since the leader may die with it.
+    /// On the leader, moves the floating address to another host when its *holder*, the host that
+    /// has it, no longer serves. Followers time the holder's silence too, since the leader may die
+    /// with it. Never returns.
     pub(super) async fn keep_floating_address(&self) {
         let mut silent = None;
         loop {
@@ -83,7 +86,8 @@ impl IngressReconciler {
                 && self.must_move(address, float.holder, silent).await
             {
                 let next = self.next_holder().await;
-                // Without a name, no host listens.
+                // Without a routed name no proxy listens, so the lack of a holder is no problem
+                // then.
                 lacks_a_holder = next.is_none() && !self.projects.hosting().routed_names().is_empty();
                 if !self.hand_over(&float, next).await {
                     pause = SLOW_INTERVAL;
@@ -94,7 +98,8 @@ impl IngressReconciler {
         }
     }
 
-    /// `None`: the holder's node is heard, or there is no holder. `before`: the last result.
+    /// Since when the host that has the floating address has been silent. `None`: it is heard, or
+    /// no host has the address. `before` is the result of the last call.
     fn silence_of(&self, holder: Option<NodeId>, before: Option<SilentHolder>) -> Option<SilentHolder> {
         let node = holder.filter(|node| self.core.peer_state(*node) != PeerState::Alive)?;
         match before {
@@ -103,6 +108,8 @@ impl IngressReconciler {
         }
     }
 
+    /// Whether the floating `address` must leave its `holder`, the host that has it. `silent` is
+    /// set if this node does not hear that host.
     async fn must_move(
         &self,
         address: SocketAddr,
@@ -111,6 +118,7 @@ impl IngressReconciler {
     ) -> bool {
         match self.condition_of(holder, silent).await.action() {
             FloatAction::Keep => false,
+            // The proxy of a silent node may still serve.
             FloatAction::MoveUnlessItAnswers => {
                 self.probes.ask_up(address, "up", NEAR_TIMEOUT).await.is_err()
             }
@@ -118,6 +126,8 @@ impl IngressReconciler {
         }
     }
 
+    /// Whether `holder`, the host that has the floating address, can keep it. It is unfit if there
+    /// is none, if it is drained or removed, or if its proxy says so.
     async fn condition_of(&self, holder: Option<NodeId>, silent: Option<SilentHolder>) -> HolderCondition {
         let Some(holder) = holder else { return HolderCondition::Unfit };
         if !self.active_hosts().iter().any(|host| host.node == holder) {
@@ -143,7 +153,8 @@ impl IngressReconciler {
             .await
     }
 
-    /// Returns whether the floating address has a new holder on record.
+    /// Records `next` as the host that has the floating address. Returns whether that has changed
+    /// the record.
     async fn hand_over(&self, float: &FloatingAddress, next: Option<NodeId>) -> bool {
         let Some(node) = next else { return false };
         if float.holder == Some(node) {

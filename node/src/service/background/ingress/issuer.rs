@@ -36,6 +36,7 @@ fn action_for(ingress: &Ingress, name: &str, tls: Tls, now_ms: u64) -> Option<Ac
         return Some(Action::Issue(tls));
     }
     let issuance = ingress.issuances.get(name)?;
+    // Its last order has failed while the name did not lead to the fleet.
     if issuance.awaits_dns(now_ms) {
         return Some(Action::WatchDns);
     }
@@ -44,6 +45,8 @@ fn action_for(ingress: &Ingress, name: &str, tls: Tls, now_ms: u64) -> Option<Ac
     is_from_acme.then_some(Action::AskForWindow)
 }
 
+/// The work that the certificates need: those of the `routed` names, and the records of names that
+/// have lost their route.
 fn due_tasks(ingress: &Ingress, routed: &BTreeMap<String, RoutedName>, now_ms: u64) -> BTreeSet<Task> {
     let mut tasks = BTreeSet::new();
     for (name, route) in routed {
@@ -52,7 +55,9 @@ fn due_tasks(ingress: &Ingress, routed: &BTreeMap<String, RoutedName>, now_ms: u
         }
     }
 
-    // The record of a name without a route stays until it is spent, or its room is needed.
+    // The record of a name without a route stays until its room is needed, or until no project owns
+    // the name and the record is *spent*: it has no valid certificate, and no pause that still
+    // runs.
     let forget = |name: &String| Task { action: Action::Forget, name: name.clone() };
     let unrouted = || ingress.issuances.iter().filter(|(name, _)| !routed.contains_key(*name));
     for (name, issuance) in unrouted() {
@@ -102,7 +107,8 @@ impl IngressReconciler {
         }
     }
 
-    /// Drops its attempts when this node no longer leads. The next leader completes them.
+    /// Runs the due tasks, a few at a time, for as long as this node leads the fleet. Drops its
+    /// attempts when it no longer leads. The next leader completes them.
     async fn issue_while_leading(&self) {
         let shared = Shared::default();
         let mut running = FuturesUnordered::new();
@@ -116,11 +122,14 @@ impl IngressReconciler {
                 Some(now_ms) => self.read(|ingress| due_tasks(ingress, &routed, now_ms)),
                 None => BTreeSet::new(),
             };
+            // Since when a name has led to the fleet counts only while a task watches its DNS.
             let is_watched =
                 |name: &String| due.contains(&Task { action: Action::WatchDns, name: name.clone() });
             shared.leading_here.lock().retain(|name, _| is_watched(name));
 
             for task in pauses.ready(due) {
+                // `*.NAME` and its apex `NAME` share a TXT record, so only one of them runs at a
+                // time.
                 if let Some(now_ms) = now_ms
                     && busy_apexes.len() < AT_ONCE
                     && busy_apexes.insert(apex(&task.name))
@@ -138,6 +147,7 @@ impl IngressReconciler {
                     busy_apexes.remove(&apex(&task.name));
                     pauses.begin(task, pause);
                 }
+                // No attempt runs, so the wait has ended at once.
                 Ok(None) => Runtime::sleep(PASS_INTERVAL).await,
                 Err(_) => {}
             }

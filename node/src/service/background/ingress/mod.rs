@@ -54,7 +54,8 @@ pub(crate) struct IngressReconciler {
 }
 
 impl IngressReconciler {
-    /// Never returns.
+    /// Waits until the fleet uses the ingress and this node has caught up with the log. Then runs
+    /// all loops of the ingress, and never returns.
     pub(crate) async fn run(self) {
         while self.is_unused() {
             Runtime::sleep(SLOW_INTERVAL).await;
@@ -76,6 +77,8 @@ impl IngressReconciler {
         self.read(|ingress| ingress.edits == 0) && self.projects.hosting().routed_names().is_empty()
     }
 
+    /// Tells this host's proxy of each change of the ingress's state. `edits` counts these changes.
+    /// Never returns.
     async fn keep_proxy_informed(&self) {
         let mut passed_on_edits = None;
         loop {

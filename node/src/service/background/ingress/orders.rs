@@ -119,7 +119,8 @@ impl<'a> Attempt<'a> {
         attempt
     }
 
-    /// Returns the pause before the same action may run again.
+    /// Carries out `action`, and records a failure. Returns the pause before the same action may
+    /// run again.
     pub(super) async fn run(mut self, action: Action) -> Duration {
         let done = match action {
             Action::Issue(tls) => self.issue(tls).await,
@@ -151,7 +152,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Returns when to look again.
+    /// Looks whether the name leads to the fleet. Once it has done so for a minute, records that,
+    /// which ends the pause after a failed order. Returns when to look again.
     async fn watch_dns(&mut self) -> Duration {
         if !self.reconciler.probes.leads_here(&self.name).await {
             self.shared.leading_here.lock().remove(&self.name);
@@ -176,7 +178,8 @@ impl<'a> Attempt<'a> {
             Halt::Failed(error) => error,
         };
 
-        // After these two, the next attempt can go on with the same order.
+        // After an error that may pass, or a rate limit, the next attempt can go on with the same
+        // order.
         let keeps_order = matches!(error, AcmeError::Passing(_) | AcmeError::Limited(..));
         let mut retry_after_ms = 0;
         let why = match error {
@@ -220,7 +223,8 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// A new leader may not have applied all of the log, and a paused one may be deposed.
+    /// Fails unless the name's certificate is still due, and this node still leads. A new leader
+    /// may not have applied all of the log, and a paused one may be deposed.
     async fn confirm_due(&mut self) -> Result<(), Halt> {
         self.reconciler.log.catch_up().await.map_err(|_| Halt::Outdated)?;
         self.read_record();
@@ -229,6 +233,8 @@ impl<'a> Attempt<'a> {
         if is_due && self.core.is_leader() { Ok(()) } else { Err(Halt::Outdated) }
     }
 
+    /// Gets a certificate for the name, and puts it on record. The fleet signs for local names
+    /// itself, and orders the others from the ACME authority.
     async fn issue(&mut self, tls: Tls) -> Result<(), Halt> {
         let certificate = if is_local(&self.name) {
             self.sign_locally().await?
@@ -255,7 +261,8 @@ impl<'a> Attempt<'a> {
         Ok(seal_certificate(self.core, signed)?)
     }
 
-    /// An order that cannot succeed would only count against the authority's limits.
+    /// Fails with `Halt::Waits` if the fleet cannot prove by `proof` that it controls the name. An
+    /// order that cannot succeed would only count against the authority's limits.
     async fn check_provable(&self, proof: Proof) -> Result<(), Halt> {
         let edge = &self.reconciler.edge;
         let node = node_name(self.core, self.core.me);
@@ -275,6 +282,8 @@ impl<'a> Attempt<'a> {
         Err(Halt::Waits(why))
     }
 
+    /// Orders the certificate from the authority. Retries for a short while after errors that may
+    /// pass.
     async fn order_with_retries(&mut self, proof: Proof) -> Result<Certificate, Halt> {
         self.check_provable(proof).await?;
         let mut retries = Retries::within(PASSING_FOR);
@@ -291,7 +300,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// `forgotten`: an account that the authority does not know. The next call registers it again.
+    /// Makes one attempt at an order with the fleet's account. If the authority does not know that
+    /// account, it is stored in `forgotten`, so that the next call registers it again.
     async fn log_in_and_order(
         &mut self,
         proof: Proof,
@@ -317,7 +327,10 @@ impl<'a> Attempt<'a> {
     }
 
     /// Returns the fleet's account, after setting it up if need be. Its key is on record before it
-    /// is registered, so the next leader gets the same account.
+    /// is registered, so the next leader gets the same account. `forgotten` is an account that the
+    /// authority does not know, and that is registered once more.
+    ///
+    /// Each round of the loop commits one step: a new key, and then its registration.
     async fn log_in(&self, mut forgotten: Option<Account>) -> Result<(Login, Account), Halt> {
         let _alone = self.shared.registering.lock().await;
         loop {
@@ -327,6 +340,7 @@ impl<'a> Attempt<'a> {
             let new = match &old {
                 None => Account { sealed_key: self.new_sealed_key()?, ..Account::default() },
                 Some(account) => {
+                    // An account gets its URL when it is registered.
                     let is_registered = !account.url.is_empty() && old != forgotten.take();
                     if is_registered {
                         return Ok((self.login(&authority, account)?, account.clone()));
@@ -342,6 +356,7 @@ impl<'a> Attempt<'a> {
         seal_key(self.core, &self.certifier.new_key()?)
     }
 
+    /// Registers the key of `account` with the authority. Returns the account with its URL.
     async fn register(&self, authority: &Authority, account: &Account) -> Result<Account, Halt> {
         let binding = match authority.binding.clone() {
             Some((id, sealed_key)) => Some((id, open_key(self.core, &sealed_key)?)),
@@ -356,7 +371,8 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    /// The authority may ask any host, so all proxies must be able to answer its challenge.
+    /// Waits until the proxies of all living members can answer the HTTP challenge for the account
+    /// with this `thumbprint`. The authority may ask any host.
     async fn until_proxies_prove(&self, thumbprint: &str) {
         let projects = &self.reconciler.projects;
         loop {
@@ -382,10 +398,13 @@ impl<'a> Attempt<'a> {
 
     /// The order that an earlier attempt has left, perhaps under another leader.
     fn open_order(&self) -> Option<Order> {
+        // Planted bug: each attempt places a new order instead of completing the open one.
         longshore_core::mutant!("order-anew-with-each-leader" => return None);
         self.record.order.clone()
     }
 
+    /// Places a new order, and records it with a new key for the certificate, so that a later
+    /// attempt can complete it.
     async fn place_order(&mut self, login: &Login) -> Result<Order, Halt> {
         let is_of_this_authority = |old: &&Certificate| old.directory.as_ref() == Some(&login.directory);
         let replaced =
@@ -397,12 +416,14 @@ impl<'a> Attempt<'a> {
         Ok(order)
     }
 
+    /// Completes the name's open order, or a new one. Returns the certificate after checking it.
     async fn order(&mut self, login: &Login, account: &Account, proof: Proof) -> Result<Certificate, Halt> {
         if proof == Proof::Http {
             let _ = Runtime::timeout(PROXIES_TIMEOUT, self.until_proxies_prove(&account.thumbprint)).await;
             // The order is tried anyway: behind NAT, a host may not reach its own public address.
             self.led_elsewhere |= self.core.formats.agreed() >= FormatLevel::V0_28
                 && self.reconciler.probes.leads_elsewhere(&self.name).await;
+            // Planted bug: each refusal is blamed on DNS, so the pause after it can end early.
             longshore_core::mutant!("end-every-pause-early" => self.led_elsewhere = true);
         }
 
@@ -437,6 +458,8 @@ impl<'a> Attempt<'a> {
                 Progress::Issued(chain) => return Ok(chain),
                 Progress::Failing(why) if since.elapsed() > FAILING_FOR => return Err(why.into()),
                 _ if since.elapsed() > ORDER_TIMEOUT => {
+                    // `Limited` keeps the order for the next attempt, and is not retried within
+                    // this one.
                     let why = "the authority takes long".to_owned();
                     return Err(Halt::Failed(AcmeError::Limited(why, Duration::ZERO)));
                 }
@@ -456,7 +479,9 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Moves the renewal to a random time in the authority's window. Returns when to ask again.
+    /// Asks the authority in which window of time it wants the certificate renewed. Moves a renewal
+    /// outside that window to a random time in it. Returns when to ask again; `None` if there is no
+    /// window, or a step has failed.
     async fn follow_window(&mut self) -> Option<Duration> {
         let (authority, account) = self
             .reconciler

@@ -54,7 +54,8 @@ struct DueMessage {
 }
 
 impl Notifier {
-    /// Never returns.
+    /// Sends each receiver its next message or heartbeat, as soon as its pause is over. Never
+    /// returns.
     pub(super) async fn deliver(&self) {
         let mut states = BTreeMap::<String, ReceiverState>::new();
         let mut minority = Minority::default();
@@ -81,10 +82,12 @@ impl Notifier {
         }
     }
 
-    /// The message that the majority is lost, or that it is back. Each comes once.
+    /// The message that the majority is lost, or that it is back. Each comes once. `None`: there is
+    /// nothing new, or another node says it.
     fn news_of_majority(&self, minority: &mut Minority) -> Option<Notification> {
         let mut message = Notification { unix_ms: Runtime::unix_time_ms(), ..Notification::default() };
         if !self.router.has_lost_control() {
+            // The majority is there. That is news only if this node has announced its loss.
             let notice = std::mem::take(minority).said?;
             message.ended.push(notice);
             return Some(message);
@@ -115,15 +118,18 @@ impl Notifier {
         })
     }
 
-    /// The oldest message on record that the receiver lacks, or its heartbeat. Only the leader
-    /// sends these.
+    /// The oldest message on record that the receiver lacks, or its heartbeat. `None`: the receiver
+    /// lacks none, or this node is not the leader, which alone sends these.
     fn due_from_leader(&self, receiver: &Receiver) -> Option<DueMessage> {
         if !leads_the_fleet(&self.core) {
             return None;
         }
         if receiver.kind == ReceiverKind::Heartbeat {
-            return Some(DueMessage::default());
+            let heartbeat = DueMessage::default();
+            return Some(heartbeat);
         }
+        // `settled` is the number of the last message that the receiver has got, or that was given
+        // up.
         let (posted, message) = self.core.group.with_state(|state| {
             state.notifications.outbox.iter().find(|(_, message)| message.number > receiver.settled).cloned()
         })?;
@@ -131,7 +137,9 @@ impl Notifier {
         Some(DueMessage { message, age })
     }
 
-    /// Makes one attempt at the receiver's next message, if it has one.
+    /// Makes one attempt at the receiver's next message, if it has one. This node's messages about
+    /// the majority, which are *unrecorded* since no log has them, come first. A message is retried
+    /// for an hour, unless the receiver refuses it.
     async fn send_next(&self, name: &str, receiver: &Receiver, state: &mut ReceiverState) {
         let due = match state.unrecorded.front() {
             Some(message) => Some(DueMessage { message: message.clone(), age: Duration::ZERO }),

@@ -22,16 +22,17 @@ pub(super) type Present = BTreeMap<Topic, Notice>;
 /// Since when each problem has been present, or absent. Only the leader's memory has it.
 #[derive(Debug, Default)]
 pub(super) struct Digest {
-    present: BTreeMap<Topic, u64>,
-    absent: BTreeMap<Topic, u64>,
+    present_since: BTreeMap<Topic, u64>,
+    absent_since: BTreeMap<Topic, u64>,
 }
 
-fn is(topic: &Topic, codes: &[Code]) -> bool {
+fn has_code(topic: &Topic, codes: &[Code]) -> bool {
     codes.iter().any(|code| code.name() == topic.code)
 }
 
+/// Whether a problem is a *failure*, which is announced without waiting whether it lasts.
 fn is_failure(topic: &Topic) -> bool {
-    is(
+    has_code(
         topic,
         &[
             Code::DeployFailed,
@@ -46,16 +47,20 @@ fn is_failure(topic: &Topic) -> bool {
 
 /// Whether a problem says nothing that a message about `cause` has not.
 fn follows_from(topic: &Topic, cause: &Topic) -> bool {
-    let is_down = is(topic, &[Code::ContainersDown, Code::ServicesShort]);
+    let is_down = has_code(topic, &[Code::ContainersDown, Code::ServicesShort]);
     match Code::named(&cause.code) {
         Some(Code::ServiceRestarts) => is_down && topic.subject == cause.subject,
-        Some(Code::PointFailed) => is(topic, &[Code::NotProtected]) && topic.subject == cause.subject,
+        Some(Code::PointFailed) => has_code(topic, &[Code::NotProtected]) && topic.subject == cause.subject,
         _ => false,
     }
 }
 
 impl Digest {
-    /// Returns the problems to begin and to end. `is_unknown`: nothing can tell whether it lasts.
+    /// Returns the problems that the next message begins, and those that it ends.
+    ///
+    /// `present` are the problems of this moment. `announced` are those that earlier messages have
+    /// begun and not ended. `is_unknown` says that nothing can tell whether a problem still lasts,
+    /// so it does not end.
     pub(super) fn next(
         &mut self,
         mut present: Present,
@@ -63,47 +68,56 @@ impl Digest {
         is_unknown: impl Fn(&Topic) -> bool,
         now_ms: u64,
     ) -> (Vec<Notice>, Vec<Notice>) {
+        // A mere consequence of a failure is left out, unless it is announced already.
         let causes = Vec::from_iter(present.keys().filter(|topic| is_failure(topic)).cloned());
         present.retain(|topic, _| {
             announced.contains_key(topic) || !causes.iter().any(|cause| follows_from(topic, cause))
         });
+
+        // A problem keeps its time for as long as it stays present, or stays absent.
         let since = |known: &BTreeMap<Topic, u64>, topic: &Topic| {
             (topic.clone(), known.get(topic).copied().unwrap_or(now_ms))
         };
-        self.present = present.keys().map(|topic| since(&self.present, topic)).collect();
+        self.present_since = present.keys().map(|topic| since(&self.present_since, topic)).collect();
         let absent = announced.keys().filter(|topic| !present.contains_key(topic) && !is_unknown(topic));
-        self.absent = absent.map(|topic| since(&self.absent, topic)).collect();
+        self.absent_since = absent.map(|topic| since(&self.absent_since, topic)).collect();
 
+        // A second failed deploy or loss of writes has the topic of the first, but another text.
         let is_another_one = |new: &Notice, old: &Notice| {
-            is(&new.topic, &[Code::DeployFailed, Code::WritesSetAside]) && new.what != old.what
+            has_code(&new.topic, &[Code::DeployFailed, Code::WritesSetAside]) && new.what != old.what
         };
         let news = present
             .into_values()
             .filter(|new| announced.get(&new.topic).is_none_or(|old| is_another_one(new, old)));
         let mut begun =
             Vec::from_iter(news.take(ANNOUNCED_MAX.saturating_sub(announced.len()).min(CHANGES_MAX)));
-        let age = |notice: &Notice| now_ms - self.present[&notice.topic];
-        // What a lasting problem has caused comes with it, however young. A point fails with its host.
-        if !begun.iter().any(|it| age(it) >= LASTING_MS && !is_failure(&it.topic)) {
-            let is_host_away = begun.iter().any(|it| is(&it.topic, &[Code::NodesAway]));
-            begun
-                .retain(|it| is_failure(&it.topic) && !(is_host_away && is(&it.topic, &[Code::PointFailed])));
+        let age = |notice: &Notice| now_ms - self.present_since[&notice.topic];
+
+        // Once a problem has lasted, all new ones come with it, however young: it may have caused
+        // them. Until then only failures begin. A failed recovery point also waits while a host is
+        // newly away, since that is its likely cause.
+        let has_lasting_problem = begun.iter().any(|it| age(it) >= LASTING_MS && !is_failure(&it.topic));
+        if !has_lasting_problem {
+            let is_host_away = begun.iter().any(|it| has_code(&it.topic, &[Code::NodesAway]));
+            begun.retain(|it| {
+                is_failure(&it.topic) && !(is_host_away && has_code(&it.topic, &[Code::PointFailed]))
+            });
         }
 
-        let over = |ms: u64| {
-            self.absent.iter().filter(move |(_, since)| now_ms - **since >= ms).map(|(topic, _)| topic)
+        let absent_for = |ms: u64| {
+            self.absent_since.iter().filter(move |(_, since)| now_ms - **since >= ms).map(|(topic, _)| topic)
         };
-        let is_due = !begun.is_empty()
-            || over(OVER_MS).count() == announced.len()
-            || over(OVER_MS_MAX).next().is_some();
-        (
-            begun,
-            over(OVER_MS)
-                .filter(|_| is_due)
-                .take(CHANGES_MAX)
-                .map(|topic| announced[topic].clone())
-                .collect(),
-        )
+        // Ends wait for each other to share a message. They are due if a message goes out anyway,
+        // if all announced problems are over, or if one has waited long enough.
+        let are_ends_due = !begun.is_empty()
+            || absent_for(OVER_MS).count() == announced.len()
+            || absent_for(OVER_MS_MAX).next().is_some();
+        let ended: Vec<Notice> = absent_for(OVER_MS)
+            .filter(|_| are_ends_due)
+            .take(CHANGES_MAX)
+            .map(|topic| announced[topic].clone())
+            .collect();
+        (begun, ended)
     }
 }
 

@@ -75,7 +75,8 @@ fn unmuted_notices(problems: Vec<Problem>) -> Vec<Notice> {
         .collect()
 }
 
-/// Whether the leader's own view has only a summary of these, from the record of troubles.
+/// Whether `health` on the leader has only a summary of the problems with this code. The nodes' own
+/// answers have them one by one.
 fn is_summarised(code: Code) -> bool {
     code.is_of_a_project()
         || matches!(code, Code::ServicesShort | Code::ContainersDown | Code::ServiceRestarts)
@@ -91,7 +92,8 @@ impl Responder for Notifier {
 }
 
 impl Notifier {
-    /// Never returns.
+    /// Every 10 s, puts a message about new and ended problems on record, if this node leads the
+    /// fleet and a receiver wants messages. Never returns.
     pub(super) async fn watch(&self) {
         let mut digest = Digest::default();
         let mut next_pass = Instant::now();
@@ -124,6 +126,7 @@ impl Notifier {
         let message = self.core.group.with_state(|state| {
             // A problem that nobody could report, or that is muted, has not ended.
             let is_unknown = |topic: &Topic| {
+                // A problem without a node may be in any group, so one without a quorum hides it.
                 let is_hidden = topic.node.map_or(lacks_a_group, |node| silent.contains(&node));
                 is_hidden
                     || state.mutes.active(now).any(|(muted, _)| {
@@ -149,6 +152,7 @@ impl Notifier {
         }
     }
 
+    /// Gathers the fleet's problems from this node's own view and from all members.
     async fn survey(&self) -> Survey {
         let members =
             self.core.group.with_state(|state| Vec::from_iter(state.membership.members().map(|it| it.id)));
