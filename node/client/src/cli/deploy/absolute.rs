@@ -22,7 +22,8 @@ pub(super) fn path_of(project: &Project, path: &str) -> Option<String> {
     Some(absolute_folder(top) + &path[top.len()..])
 }
 
-/// The paths with a backup, as folders of a deploy. Nothing of them is sent.
+/// The absolute paths with `x-longshore: {backup: true}`, as folders of a deploy. The host has them
+/// already, so none of their files are sent.
 pub(super) fn folders(project: &Project) -> impl Iterator<Item = DeployFolder> {
     outermost_paths(project).into_iter().map(|path| DeployFolder {
         path: absolute_folder(path),

@@ -70,7 +70,7 @@ fn image_table(statuses: &[ImageStatusView], colour: bool) -> String {
 }
 
 /// Fails if the fleet could not look up the image of some service.
-fn check_answered(statuses: &[ImageStatusView]) -> Result<(), CliError> {
+fn check_lookups(statuses: &[ImageStatusView]) -> Result<(), CliError> {
     for status in statuses {
         if let Some(error) = &status.error {
             return Err(CliError::new(Exit::Partial, printable(&format!("{}: {error}", status.service))));
@@ -83,7 +83,7 @@ pub(super) async fn outdated(cli: &mut CliContext<'_>, args: ProjectArgs) -> Res
     let (project, format) = args.resolve(cli).await?;
     let statuses = cli.client.project_images(&project).await?;
     cli.show(format, &statuses, |statuses, colour| image_table(statuses, colour))?;
-    check_answered(&statuses)
+    check_lookups(&statuses)
 }
 
 /// The number of the project's last deploy, or 0 if it has none.
@@ -91,7 +91,8 @@ async fn revision_of(cli: &CliContext<'_>, project: &str) -> Result<u64, CliErro
     Ok(find(&cli.client, project).await?.map_or(0, |view| view.revision))
 }
 
-/// If the fleet has begun a deploy since the one with the number `before`, waits for its end.
+/// If the fleet has begun a deploy since the one with the number `before`, waits for its end and
+/// shows its result. Otherwise says that there is nothing new.
 async fn follow_next(
     cli: &mut CliContext<'_>,
     view: &ActivityView,
@@ -110,6 +111,7 @@ async fn follow_next(
         notes.push(format!("deploying the commit {commit:.8}"));
     }
 
+    // The fleet has begun this deploy by itself, so there is no reply with its changes.
     let begun = DeployView {
         project: view.project.clone(),
         revision: next.revision,
@@ -120,6 +122,8 @@ async fn follow_next(
     conclude(cli, &begun, format, AfterSubmit::Wait).await
 }
 
+/// `longshore update`: has the fleet deploy the newer images of the services' tags, and waits for
+/// that deploy.
 pub(super) async fn update(cli: &mut CliContext<'_>, mut args: UpdateArgs) -> Result<(), CliError> {
     let project = take_project(cli, &mut args.names).await?;
     let format = args.format.format;
@@ -129,7 +133,7 @@ pub(super) async fn update(cli: &mut CliContext<'_>, mut args: UpdateArgs) -> Re
     let statuses = cli.client.update_project(&project, &request).await?;
     if statuses.iter().all(|status| status.newer.is_none()) {
         cli.show(format, &statuses, |statuses, colour| image_table(statuses, colour) + NOTHING_NEW)?;
-        return check_answered(&statuses);
+        return check_lookups(&statuses);
     }
     cli.terminal.report(&image_table(&statuses, cli.terminal.stderr_colour));
 
@@ -144,10 +148,12 @@ pub(super) async fn update(cli: &mut CliContext<'_>, mut args: UpdateArgs) -> Re
         return Err(CliError::new(Exit::Failed, printable(&format!("{project} was not updated: {why}"))));
     }
     follow_next(cli, &view, before, format).await?;
-    check_answered(&statuses)
+    check_lookups(&statuses)
 }
 
-/// Waits until the fleet has looked at the repository. Fails if it cannot deploy the newest commit.
+/// Waits until the fleet has checked the project's Git repository for a new commit, if it follows
+/// one. Fails if automatic deploys are on hold meanwhile, or if the newest commit cannot be
+/// deployed.
 async fn until_looked(cli: &mut CliContext<'_>, mut view: ActivityView) -> Result<ActivityView, CliError> {
     while view.git.as_ref().is_some_and(|git| git.looking) {
         if let Some(why) = &view.automation_waits {
@@ -174,6 +180,8 @@ fn default_name(url: &str, files: &[String]) -> Option<String> {
     longshore_compose::project_name(repository.rsplit('/').next()?)
 }
 
+/// `longshore follow`: has the fleet deploy each new commit of a repository, and waits for the
+/// first deploy.
 pub(super) async fn follow(cli: &mut CliContext<'_>, args: FollowArgs) -> Result<(), CliError> {
     let FollowArgs { url, branch, files, project, profiles, key_secret, env_secret, take_over, format } =
         args;

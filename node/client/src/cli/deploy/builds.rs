@@ -113,6 +113,8 @@ impl<'a> Builds<'a> {
         self.builders().find(|builder| self.makes(*builder, image))
     }
 
+    /// Adds to `request` the build of the image that the service runs, and the builds that this one
+    /// needs. Adds nothing if the image only comes from a registry.
     async fn add_own_image(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -124,6 +126,7 @@ impl<'a> Builds<'a> {
         let own = self.builders().find(|builder| builder.name == request.name);
         let Some(builder) = own.or_else(|| self.maker_of(service.image.as_ref()?)) else { return Ok(()) };
 
+        // Whether the host tries a registry before it builds.
         let pull_first = !self.is_forced
             && builder.service.image.is_some()
             && may_pull(builder.service)
@@ -135,12 +138,15 @@ impl<'a> Builds<'a> {
             return Ok(());
         }
 
+        // The last build of the plan is the image's own.
         request.earlier_builds = self.plan(cli, packer, builder).await?;
         request.build = request.earlier_builds.pop().map(|own| ServiceBuild { pull_first, ..own });
         Ok(())
     }
 
-    /// The source of a mount with `type: image` is an image, or a service that builds one.
+    /// Lists the images of the mounts with `type: image` in `request`, and adds the builds of those
+    /// that the project makes. A mount's source may also name a service that builds an image; it
+    /// then becomes the name of that image.
     async fn add_mounted_images(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -156,7 +162,8 @@ impl<'a> Builds<'a> {
                 || self.builders().find(|builder| builder.name == source && builder.service.image.is_none());
             if let Some(builder) = self.maker_of(source).or_else(named_service) {
                 add_new(&mut request.earlier_builds, self.plan(cli, packer, builder).await?);
-                if !self.makes(builder, source) {
+                let names_the_service = !self.makes(builder, source);
+                if names_the_service {
                     image = self.image_of(builder);
                 }
             }
@@ -217,6 +224,8 @@ impl<'a> Builds<'a> {
         Ok(all)
     }
 
+    /// Finds an image for each of the build's `additional_contexts`. A folder gets a build that
+    /// copies it into an image.
     async fn plan_contexts(
         &self,
         cli: &mut CliContext<'_>,
@@ -264,8 +273,9 @@ impl<'a> Builds<'a> {
         Ok(secrets)
     }
 
-    /// Sends the build's context, and describes the build. The result has no names yet, and its
-    /// bases are all images that it reads. `images`: see [`AdditionalContexts::images`].
+    /// Packs the build's context, and describes the build. The caller adds the image's names, and
+    /// removes from `bases` the images that the project makes. `images`: by the name of each
+    /// additional context, the image that replaces it in the Dockerfile.
     async fn request(
         &self,
         cli: &mut CliContext<'_>,
@@ -275,7 +285,8 @@ impl<'a> Builds<'a> {
     ) -> Result<ServiceBuild, CliError> {
         let secrets = self.read_secrets(build)?;
 
-        // Without replacements, services with other arguments share one archive.
+        // The arguments only matter for replacing images, since `FROM` can use them. Without them,
+        // builds that differ only in their arguments share one archive.
         let arguments = if images.is_empty() { BTreeMap::new() } else { build.args.clone() };
         let packed = Packed::Context(
             build.context.clone(),

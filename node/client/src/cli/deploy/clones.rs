@@ -100,6 +100,8 @@ fn inside(tree: &Path, path: &Path) -> Option<PathBuf> {
     found.starts_with(tree).then_some(found)
 }
 
+/// Checks out the repository's reference with its submodules, without history, in a new temporary
+/// folder.
 async fn fetch(repository: &Repository) -> Result<TemporaryFolder, String> {
     let folder = TemporaryFolder::create().map_err(|error| format!("no temporary folder: {error}"))?;
     let tree = folder.tree();

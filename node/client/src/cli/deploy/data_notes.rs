@@ -47,8 +47,9 @@ impl DataNotes {
         cli.terminal.confirm("Deploy without it?", self.yes)
     }
 
-    /// Makes a dry run and confirms its notes. A deploy that sends folders needs that, since it
-    /// changes the folders before it begins.
+    /// Makes a dry run of the request, and returns its result. Unless the request is itself a dry
+    /// run, asks the user to accept the notes about data. A deploy that sends folders must ask this
+    /// early, since it changes the folders before it begins.
     pub(super) async fn rehearse(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -57,6 +58,7 @@ impl DataNotes {
     ) -> Result<DeployView, CliError> {
         let dry = DeployRequest { dry_run: true, ..request.clone() };
         let Some(attempt) = if_found(cli.client.attempt_deploy(project, &dry).await)? else {
+            // The node may be too old for attempts. The plain request gets the right answer.
             return Ok(cli.client.deploy(project, &dry).await?);
         };
         if !request.dry_run {
@@ -79,10 +81,10 @@ impl DataNotes {
                 return self.deploy_on_older_node(cli, project, &order).await;
             };
 
-            if let Some(job) = &attempt.point_job {
+            if let Some(data_job) = &attempt.point_job {
                 cli.terminal
                     .report("a service with data gets a newer image, so a recovery point comes first\n");
-                if let Some(why) = error_of_job(cli, project, job).await? {
+                if let Some(why) = error_of_job(cli, project, data_job).await? {
                     self.go_on_without_a_point(cli, &why)?;
                 }
                 order.point_first = false;
@@ -98,7 +100,8 @@ impl DataNotes {
         }
     }
 
-    /// For a node before release 0.28.0, which knows neither orders nor the options of routes.
+    /// Submits the deploy to a node before release 0.28.0, which does not know `DeployOrder`. Fails
+    /// if routes have options, which that node would lose.
     async fn deploy_on_older_node(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -113,6 +116,8 @@ impl DataNotes {
             return Err(error.hint("upgrade the fleet; `longshore node ls` shows its versions"));
         }
 
+        // An attempt with notes about data changes nothing. The plain request below follows once
+        // the user accepts them, or if the node is too old for attempts.
         if let Some(attempt) = if_found(cli.client.attempt_deploy(project, request).await)? {
             if request.dry_run || attempt.data_notes.is_empty() {
                 return Ok(attempt.deploy);
@@ -129,6 +134,8 @@ impl DataNotes {
         project: &str,
         request: &RollbackRequest,
     ) -> Result<DeployView, CliError> {
+        // An attempt with notes about data changes nothing. The plain request below follows once
+        // the user accepts them, or if the node is too old for attempts.
         if let Some(attempt) = if_found(cli.client.attempt_rollback(project, request).await)? {
             if attempt.data_notes.is_empty() {
                 return Ok(attempt.deploy);

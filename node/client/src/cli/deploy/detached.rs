@@ -70,7 +70,8 @@ fn is_created_after(found: &Metadata, unix_ms: u64) -> bool {
     found.created().is_ok_and(|created| created > std::time::UNIX_EPOCH + Duration::from_millis(unix_ms))
 }
 
-/// Finds what has changed after `after_ms`, at or below the relative paths `from`.
+/// Finds what has changed in the folder `root` after the Unix time `after_ms`, at or below the
+/// relative paths `from`. With [`EPOCH_MS`], it finds everything.
 fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<Changed> {
     let mut changed = Changed::default();
     let mut pending =
@@ -108,6 +109,7 @@ fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<C
                 pending.push(Pending { path, is_parent_modified: is_modified });
             }
             if !is_root && (is_written || may_have_arrived) {
+                // A subfolder has no size.
                 changed.arrived.insert(path, None);
             }
         }
@@ -115,7 +117,8 @@ fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<C
     Ok(changed)
 }
 
-/// Groups entries so that each archive stays well below `limit`, or has a single file.
+/// Splits the entries into batches, each for one archive. A batch has at most half of `limit`
+/// bytes, or else a single entry.
 fn batches(entries: Entries, limit: u64) -> Vec<Vec<PathBuf>> {
     let mut batches: Vec<Vec<PathBuf>> = Vec::new();
     let mut batch_bytes = 0;
@@ -183,6 +186,7 @@ impl UserFolder<'_> {
         Ok(changed.written.into_iter().chain(moved.written).chain(moved.arrived).collect())
     }
 
+    /// Those of the `entries` that the host's copy of the folder lacks.
     async fn missing_on_host(
         &self,
         cli: &CliContext<'_>,
@@ -199,8 +203,9 @@ impl UserFolder<'_> {
         Ok(missing)
     }
 
-    /// Names the files that were written after the point from which the host's copy was filled, and
-    /// are not among the `changes`. Their times cannot tell the user's edits from discarded data.
+    /// The host's copy was restored from a recovery point of the time `point_ms`. Warns of the
+    /// user's files that are newer than that, and not among the `changes` that are sent. They may
+    /// be the user's edits, or data that the restore has discarded: their times do not tell.
     async fn warn_of_newer_files(
         &self,
         cli: &mut CliContext<'_>,
@@ -208,6 +213,7 @@ impl UserFolder<'_> {
         changes: &Entries,
     ) -> Result<(), CliError> {
         let mut newer = self.changes_after(cli, point_ms).await?;
+        // Entries without a size are subfolders.
         newer.retain(|path, size| size.is_some() && !changes.contains_key(path));
         if newer.is_empty() {
             return Ok(());
@@ -228,8 +234,9 @@ impl UserFolder<'_> {
         Ok(())
     }
 
-    /// Sends these paths, and notes that the host has all changes up to `scanned_ms`. In a dry run,
-    /// the host only looks for conflicts.
+    /// Sends these paths, if any, to the project's host, which records that it has all changes up
+    /// to `scanned_ms`. In a dry run, the host only looks for conflicts. `limit`: the most bytes of
+    /// an archive.
     async fn send(
         &self,
         cli: &mut CliContext<'_>,
@@ -269,7 +276,10 @@ impl UserFolder<'_> {
         let written = written_path(&self.query.path);
         // Taken before the scan, so that the next deploy finds what is written meanwhile.
         let scanned_ms = Runtime::unix_time_ms().saturating_sub(TICK_MS);
+        // Changes are found by their times. That needs the time of the last update, and a folder
+        // that is older: in a fresh copy or checkout, all files look new.
         let Some(after_ms) = view.updated_at_ms.filter(|ms| !self.is_newer_than(*ms)) else {
+            // Only records the time, from which the next deploy looks for changes.
             self.send(cli, Vec::new(), limit, scanned_ms, dry_run).await?;
             return Ok(format!(
                 "nothing of {written} is sent, since your changes cannot be told from old data; \
@@ -289,7 +299,10 @@ impl UserFolder<'_> {
             ));
         }
 
+        // Only files have a size, so this leaves subfolders out.
         let sent = count(changes.values().flatten().count(), "changed file");
+        // After a restore, even an empty update is needed: it clears `restored_to_ms`, so that the
+        // warning above comes only once.
         if !changes.is_empty() || view.restored_to_ms.is_some() {
             // The host's time advances only after the last batch, so an interrupted deploy loses
             // none.

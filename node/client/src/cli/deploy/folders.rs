@@ -72,9 +72,9 @@ pub(super) fn is_special(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| !found.is_dir() && !found.is_file())
 }
 
-/// If a mount is within the `known` folder of the deployed project, returns where that folder is on
-/// this machine. `written` and `local`: the mount's source in the compose file, and on this
-/// machine.
+/// If a mount is within `known`, a folder of the deployed project, returns where that folder is on
+/// this machine. `written`: the mount's source as the compose file has it. `local`: the same as a
+/// path of this machine.
 fn known_around(known: &StoreView, written: &str, local: &Path) -> Option<PathBuf> {
     let top = known.mount.strip_prefix("./").unwrap_or(&known.mount);
     let leaves_project_folder = written.starts_with("..") || written.starts_with('~');
@@ -83,11 +83,13 @@ fn known_around(known: &StoreView, written: &str, local: &Path) -> Option<PathBu
     } else {
         Path::new(written).strip_prefix(top).ok()?
     };
+    // Go up as many levels as the mount is below the known folder.
     local.ancestors().nth(below.components().count()).map(Path::to_owned)
 }
 
-/// The writable folder that a mount belongs to. `None`: nothing writes to it, or it is no relative
-/// path. `stores`: the folders of the project as it is deployed.
+/// The writable folder that a mount belongs to: a folder of the deployed project that contains it
+/// and must stay, or else the mount's own source. `None`: nothing writes to it, or it is a socket
+/// or a device, or no relative path. `stores`: the folders of the project as it is deployed.
 fn writable_of(
     project: &Project,
     service: &Service,
@@ -95,6 +97,7 @@ fn writable_of(
     stores: &[&StoreView],
 ) -> Option<Writable> {
     let Source::Local { path: local, written, is_data } = &mount.source else { return None };
+    // A missing source has no files to send, so the host keeps a folder for it.
     let is_writable = *is_data || !mount.read_only || matches!(local.try_exists(), Ok(false));
     let own = Writable {
         local: local.clone(),
@@ -106,7 +109,7 @@ fn writable_of(
 
     let mut around = Vec::new();
     for store in stores {
-        // A service that this deploy leaves alone may write to what this one only reads.
+        // A deployed service that is not part of this deploy may write to what this one only reads.
         let has_other_writer = store.writers.iter().any(|writer| !project.services.contains_key(writer));
         let must_stay = is_writable && store.is_data || has_other_writer;
         if must_stay && let Some(local) = known_around(store, written, local) {
@@ -177,8 +180,9 @@ impl Writable {
         }
     }
 
-    /// Sends its files if the node's `plan` asks for them, and enters the archive in `folder`.
-    /// Returns a note for the user. `sends`: otherwise the files are only read.
+    /// Sends its files if the node's `plan` asks for them, and enters the archive in `folder`. May
+    /// return a note for the user. `limit`: the most bytes of an archive. Without `sends`, the
+    /// files are only read.
     async fn pack(
         &self,
         cli: &mut CliContext<'_>,
@@ -188,7 +192,9 @@ impl Writable {
         sends: bool,
     ) -> Result<Option<String>, CliError> {
         let written = written_path(&self.path);
+        // `in_place`: the containers use the user's folder itself. `exists`: the host has a copy.
         let is_new_copy_from_outside = !plan.in_place && !plan.exists && self.is_outside();
+        // An empty folder or a data folder out there is probably meant to be shared with others.
         if is_new_copy_from_outside && !folder.is_file && (folder.is_empty || self.is_data) {
             let error = self
                 .refuse("is outside the project's folder, so a copy on its host would be shared with no one");
@@ -231,6 +237,8 @@ impl Writable {
 }
 
 /// Adds the writable folders to a request, and sends their files. Returns notes for the user.
+/// `known`: the project as it is deployed, if it is. `detached`: what to do with the user's folders
+/// that the containers used directly, until a move or a restore gave them a copy.
 pub(super) async fn add(
     cli: &mut CliContext<'_>,
     project: &Project,
@@ -252,6 +260,7 @@ pub(super) async fn add(
     let limit = cli.client.list_contexts().await?.context_max_bytes;
 
     let mut notes = Vec::new();
+    // The absolute paths come last in `request.folders`, so the `zip` leaves them out.
     for (writable, folder) in all.iter().zip(&mut request.folders) {
         let Some(plan) = rehearsal.folders.iter().find(|plan| plan.path == folder.path) else { continue };
 
@@ -267,6 +276,8 @@ pub(super) async fn add(
                 if view.can_return && !folder.is_file {
                     note += "; with --in-place, the data returns to your folder";
                 }
+                // With `--in-place` the containers are about to leave the copy, so the note would
+                // mislead.
                 if detached == Detached::Update {
                     notes.push(note);
                 }

@@ -22,7 +22,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const BLOCKED_MAX: Duration = Duration::from_secs(10);
 
 /// How often the last table is read again if a busy host has not told the state of its containers.
-const LAST_LOOKS_MAX: u32 = 5;
+const EXTRA_LOOKS_MAX: u32 = 5;
 const HEALTH_HINT: &str = "if the service only starts slowly, give its `healthcheck` a longer `start_period`; \
                            to run it without a check, set `healthcheck: {disable: true}`";
 
@@ -84,7 +84,7 @@ pub(super) async fn until_ended(
 ) -> Result<ProjectView, CliError> {
     let mut progress = Progress::default();
     let mut last_unblocked = Instant::now();
-    let mut last_looks = 0;
+    let mut extra_looks = 0;
     loop {
         let view = look_again(cli, &begun.project, "deploy").await?;
         let Some(view) = view.filter(|view| view.revision == begun.revision) else {
@@ -97,9 +97,10 @@ pub(super) async fn until_ended(
         }
 
         let has_ended = !is_rolling(&view);
+        // A busy host may report late. A few more looks keep `unknown` out of the last table.
         let has_unknown_containers = containers_of(&view).any(|container| container.state == "unknown");
-        if has_ended && has_unknown_containers && last_looks < LAST_LOOKS_MAX {
-            last_looks += 1;
+        if has_ended && has_unknown_containers && extra_looks < EXTRA_LOOKS_MAX {
+            extra_looks += 1;
             continue;
         }
         if has_ended || last_unblocked.elapsed() > BLOCKED_MAX {
@@ -114,7 +115,8 @@ fn containers_of(view: &ProjectView) -> impl Iterator<Item = &ServiceContainerVi
     view.services.iter().flat_map(|service| &service.containers)
 }
 
-/// Waits for the end of a removal, without a time limit. Explains a long wait once.
+/// Waits for the end of a removal, without a time limit. Explains a long wait once. `before`: the
+/// project when its removal began.
 pub(super) async fn until_removed(cli: &mut CliContext<'_>, before: &ProjectView) -> Result<(), CliError> {
     let began = Instant::now();
     let mut has_explained = false;
@@ -138,6 +140,7 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
         report(&format!("last output of {}:\n{lines}", failure.service));
     }
     let why = view.failure.as_ref().map(|failure| printable(&failure.why)).unwrap_or_default();
+    // A deploy succeeds despite a failure only if the failed service is optional.
     if view.state == ProjectState::Deployed && view.failure.is_some() {
         report(&format!("warning: {why}; the others run without it, as `required: false` allows\n"));
     }
@@ -145,6 +148,7 @@ pub(super) fn verdict(view: &ProjectView, report: &mut dyn FnMut(&str)) -> Resul
     match view.state {
         ProjectState::RolledBack => Err(rolled_back(view, &why)),
         ProjectState::Incomplete => Err(incomplete(view, &why)),
+        // The caller has stopped waiting before the deploy's end.
         ProjectState::Deploying | ProjectState::RollingBack => Err(blocked(view)),
         ProjectState::Deployed | ProjectState::Removing | ProjectState::Removed => check_ports(view),
     }
@@ -222,8 +226,10 @@ fn is_changing(container: &ServiceContainerView) -> bool {
     container.state == "stopping" || container.state == "starting" && container.exit_code.is_none()
 }
 
-/// Shows the progress of a stop or a start. Returns when `lags` is true of no service, or when no
-/// container has been changing for too long. `what`: see [`look_again`].
+/// Shows the progress of a stop or a start, and returns the last view of the project. `lags` tells
+/// whether a service has yet to reach its new state. Returns when no service lags, when no
+/// container has been changing for too long, or when the project is gone. `what`: `stop` or
+/// `start`, for the hint of an error.
 pub(super) async fn until_none_lags(
     cli: &mut CliContext<'_>,
     mut view: ProjectView,
@@ -233,6 +239,7 @@ pub(super) async fn until_none_lags(
     let mut progress = Progress::default();
     let mut last_change = Instant::now();
     while view.services.iter().any(&lags) {
+        // `blocked`: a service waits for a host, which may never come.
         let patience = if view.blocked { BLOCKED_MAX } else { SILENCE_MAX };
         if last_change.elapsed() >= patience {
             break;

@@ -87,7 +87,9 @@ struct Destination {
 }
 
 impl Destination {
-    /// Chooses the container anew each time, so that the forward outlasts deploys and failovers.
+    /// Opens a connection to the container, and returns its output. `input`: the bytes for it.
+    /// Chooses a service's container anew each time, so that the forward outlasts deploys and
+    /// failovers.
     async fn connect(
         &self,
         mut request: ForwardRequest,
@@ -144,6 +146,7 @@ async fn relay(
     tokio::select! {
         biased;
         ended = &mut receiving => ended,
+        // A program that has finished sending may still wait for the reply.
         sent = send(reader, sender) => if sent.is_ok() { receiving.await } else { Ok(()) },
     }
 }
@@ -221,9 +224,13 @@ async fn destination(cli: &mut CliContext<'_>, args: &mut ForwardArgs) -> Result
     Ok(Destination { client: cli.client.clone(), project, name, index: args.index, on: args.on.clone() })
 }
 
+/// `longshore forward`: listens on the local ports, and carries each connection to the container,
+/// until Ctrl-C.
 pub(in crate::cli) async fn forward(cli: &mut CliContext<'_>, mut args: ForwardArgs) -> Result<(), CliError> {
     let destination = destination(cli, &mut args).await?;
     let name = &destination.name;
+    // In `forward PROJECT SERVICE PORT` with an unknown project, the service is left among the
+    // ports.
     let names_a_service = args.ports.len() > 1 && parse_ports(&args.ports[0]).is_err();
     if names_a_service && destination.project.is_none() {
         return Err(CliError::new(Exit::Failed, format!("there is no project {name:?}")).hint("longshore ls"));

@@ -57,6 +57,7 @@ fn short_commit(commit: &str) -> String {
 
 fn deploy_row(deploy: &PastDeployView) -> Vec<Text> {
     let result = match deploy.result.as_str() {
+        // A rollback cannot return to a deploy that is not kept.
         "done" if !deploy.kept => "done, not kept".into(),
         "done" => Text(deploy.result.clone(), Some(Color::Green)),
         "rolled back" | "incomplete" => Text(deploy.result.clone(), Some(Color::Red)),
@@ -94,6 +95,7 @@ fn job_row(job: &ScheduledJobView) -> Vec<Text> {
     vec![job.name.as_str().into(), or_none(job.schedules.join(", ")), next]
 }
 
+/// The row for one run of a one-off container, such as a scheduled job.
 fn run_row(run: &OneOffView) -> Vec<Text> {
     let took = match (run.started_at_ms, run.ended_at_ms) {
         (Some(started), Some(ended)) => output::span(ended.saturating_sub(started)),
@@ -102,6 +104,7 @@ fn run_row(run: &OneOffView) -> Vec<Text> {
     let result = match &run.result {
         Some(result) if run.exit_code == Some(0) => Text(printable(result), Some(Color::Green)),
         Some(result) => Text(printable(result), Some(Color::Red)),
+        // It has not ended.
         None => Text(printable(&run.state), None),
     };
     vec![

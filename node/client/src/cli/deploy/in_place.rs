@@ -41,7 +41,8 @@ impl Return {
         )
     }
 
-    /// Finds what would fail, before the project is stopped.
+    /// Fails if the data cannot be read, or the user's folder cannot be renamed. Call it before the
+    /// project is stopped. `checkout`: the folder of the compose file.
     fn check(&self, checkout: Option<&Checkout>) -> Result<(), CliError> {
         if let Err(error) = fs::read_dir(&self.data) {
             return Err(self
@@ -52,8 +53,9 @@ impl Return {
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let is_mount_point =
             self.local.exists() && device(&self.local) != self.local.parent().and_then(device);
-        let has_project = checkout.is_some_and(|checkout| Path::new(&checkout.path).starts_with(&self.local));
-        if is_mount_point || has_project {
+        let has_compose_file =
+            checkout.is_some_and(|checkout| Path::new(&checkout.path).starts_with(&self.local));
+        if is_mount_point || has_compose_file {
             let error =
                 self.failed("it is a mount point or contains the compose file, so it cannot be set aside");
             return Err(error.hint("leave out --in-place: the project's copy gets your changes"));
@@ -66,7 +68,7 @@ impl Return {
         self.former.with_added_extension("incomplete")
     }
 
-    /// Puts a copy of the data at the user's path.
+    /// Puts a copy of the data at the user's path, and renames what was there to `former`.
     fn copy(&self) -> io::Result<()> {
         let staged = self.staged();
         let copied = Command::new("cp").arg("-a").arg(&self.data).arg(&staged).output()?;
@@ -114,7 +116,9 @@ impl Return {
     }
 }
 
-/// The folders whose data can return. Fails if one of the detached folders cannot.
+/// Finds the detached folders: the user's folders that the containers used directly, until a move
+/// or a restore gave them a copy. Plans the return of each copy to the user's path, and fails if
+/// one cannot return.
 async fn plan(
     cli: &CliContext<'_>,
     project: &ProjectView,
@@ -131,6 +135,7 @@ async fn plan(
         let Some(store) = project.stores.iter().find(is_copy) else { continue };
         let query = FolderQuery::new(folder.path.clone(), request.origin.clone(), request.checkout.clone());
         let local = PathBuf::from(&folder.local);
+        // Without a view, the containers have never used the user's folder.
         let Some(view) = UserFolder { project: name, local: local.clone(), query }.view(cli).await? else {
             continue;
         };
@@ -138,6 +143,7 @@ async fn plan(
         let former = local.with_added_extension(&suffix);
         let planned =
             Return { path: folder.path.clone(), data: PathBuf::from(&store.location), local, former };
+        // Data can only return on the project's own host.
         if !view.can_return {
             let hint = format!(
                 "run the command there as an admin, or first `longshore project move {name} --to self`"
@@ -168,7 +174,9 @@ fn is_interrupted(project: &ProjectView) -> bool {
     project.services.iter().all(follow::has_stopped) && project.stores.iter().any(|store| store.in_place)
 }
 
-/// Stops the project and returns its folders. If there are any, `request` replaces all containers.
+/// `--in-place`: stops the project, and copies its data from the node's folders back to the user's
+/// own. Changes `request` to replace all containers, so that they mount those. Without such data,
+/// only warns.
 pub(super) async fn return_folders(
     cli: &mut CliContext<'_>,
     name: &str,

@@ -33,7 +33,8 @@ struct Hosts {
 }
 
 impl Hosts {
-    /// The platforms of the hosts that may get the service, unless the service names a platform.
+    /// The platforms to build the service's image for: the one that the service names, or else
+    /// those of the hosts that may get it.
     fn platforms_for(&self, service: &compose::Service) -> BTreeSet<Platform> {
         let compose::Placement { node, labels, arch } = &service.placement;
         let platform_option = service.options.get("platform").and_then(|values| values.last());
@@ -46,6 +47,7 @@ impl Hosts {
             node.iter().all(|name| is_called(host, name))
                 && labels.iter().all(|(key, value)| host.labels.get(key) == Some(value))
         });
+        // `own`: the project's host, its standby, and the node of `--on`.
         let own = fitting.clone().filter(|host| self.own.iter().any(|name| is_called(host, name)));
         let of_own = BTreeSet::from_iter(own.filter_map(push::platform_of));
 
@@ -111,9 +113,12 @@ fn broken_plan(why: &str) -> CliError {
     CliError::new(Exit::Failed, format!("cannot build on this machine: {why}; this is a bug"))
 }
 
+/// Runs a `docker build`, and writes the context to its standard input. Blocks. `platform` is only
+/// for the error.
 fn run_build(mut command: Command, context: Packed, platform: &Platform) -> Result<(), CliError> {
     let mut child = command.spawn().map_err(docker::cannot_run)?;
     let input = child.stdin.take().ok_or_else(|| broken_plan("Docker has no standard input"))?;
+    // Wait for Docker even if the writing fails, so that no process is left behind.
     let written = write_archive(context, input);
     let status = child.wait().map_err(docker::cannot_run)?;
     written?;
@@ -194,7 +199,8 @@ impl LocalBuilds {
         Ok(())
     }
 
-    /// A `pre_start` hook may name an image that a service builds.
+    /// Gives each `pre_start` hook that names an image of a local build the name under which that
+    /// image was pushed.
     fn replace_in_hooks(&self, project: &mut Project) {
         for (image, _hook) in project.services.values_mut().flat_map(|service| &mut service.routine.pre_start)
         {
@@ -206,8 +212,9 @@ impl LocalBuilds {
         }
     }
 
-    /// Builds the images that the service mounts, and then its own. Puts their pinned names into
-    /// the service. `plan` has the builds.
+    /// Builds and pushes the images that the service mounts, and then its own. Changes the service
+    /// to use the pushed images, each pinned to its digest. `plan`: a request that has the
+    /// service's builds and options.
     async fn replace_in(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -233,6 +240,7 @@ impl LocalBuilds {
             }
             chain.push(own);
             service.image = Some(self.provide(cli, packer, &chain, platforms, &plan.name).await?);
+            // The service runs the pushed image, so its build and its pull policy do not apply.
             service.build = None;
             service.pull_after_ms = None;
             service.options.remove("pull");
@@ -240,8 +248,9 @@ impl LocalBuilds {
         Ok(())
     }
 
-    /// Runs the builds of `chain` for each platform, and pushes the image of the last. Returns its
-    /// name with its digest. `owner` becomes a part of that name.
+    /// Runs the builds of `chain` for each platform, and pushes the image of the last, unless this
+    /// command has done so already. Returns its name with its digest. `owner` becomes a part of
+    /// that name.
     async fn provide(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -267,6 +276,7 @@ impl LocalBuilds {
         }
         let name = format!("{}:{LOCAL_BUILD_TAG}", local_build_repository(&self.project, owner));
         if self.is_dry_run {
+            // A dry run builds nothing. A digest of zeros makes the image count as new.
             return Ok(format!("{name}@{}", Sha256([0; 32])));
         }
 

@@ -29,7 +29,8 @@ pub(super) struct ProjectLogOptions {
     shown: LogOptions,
 }
 
-/// Finds out what the names mean. In a project's folder, its services come first.
+/// `longshore logs`: finds out whether the names mean a container, services or a project, and shows
+/// their output. In a project's folder, its services come first.
 pub(in crate::cli) async fn logs(cli: &mut CliContext<'_>, args: LogsArgs) -> Result<(), CliError> {
     let LogsArgs { name, service, options } = args;
     let Some(name) = name else {
@@ -41,6 +42,7 @@ pub(in crate::cli) async fn logs(cli: &mut CliContext<'_>, args: LogsArgs) -> Re
         && has_service(&own.view, &name)
     {
         let Some(second) = &service else { return of_project(cli, own.view.name, Some(name), options).await };
+        // Two names are `PROJECT SERVICE` if such a project exists, and else two services.
         let is_also_a_project = last_known(&cli.client, &name).await.is_ok();
         if !is_also_a_project {
             return of_two_services(cli, own.view, name, second.clone(), options).await;

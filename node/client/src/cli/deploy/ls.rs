@@ -20,6 +20,7 @@ pub(in crate::cli) struct LsArgs {
     list: ListArgs,
 }
 
+/// `longshore ls`. If the fleet has no majority, also prints the ways to recover.
 pub(in crate::cli) async fn ls(cli: &mut CliContext<'_>, args: LsArgs) -> Result<(), CliError> {
     let shown = match &args.project {
         Some(name) => show_project(cli, name, args.list).await,
@@ -67,7 +68,8 @@ async fn show_all_projects(cli: &mut CliContext<'_>, list: ListArgs) -> Result<(
     check_current(&views)
 }
 
-/// Without a majority, the list of all projects still has what the node last knew.
+/// The project's present state. Without a majority, what the node last knew, which its list of all
+/// projects still has.
 async fn present_or_last_known(cli: &CliContext<'_>, name: &str) -> Result<ProjectView, CliError> {
     match cli.client.inspect_project(name).await.map_err(CliError::from) {
         Err(error) if error.exit == Exit::NoQuorum => {

@@ -130,6 +130,7 @@ impl<'a> Packer<'a> {
         for mount in &service.mounts {
             match &mount.source {
                 Source::Anonymous => request.container.volumes.push(volume_text(None, mount)),
+                // An absolute path with `backup: true` counts as a folder of the project.
                 Source::Host(path) if let Some(path) = absolute::path_of(self.project, path) => {
                     request.folders.push(folder_mount(path, mount));
                 }
@@ -176,8 +177,9 @@ impl<'a> Packer<'a> {
         }
     }
 
-    /// Adds the mount of a relative path. If no container writes to it, its files are sent with the
-    /// service.
+    /// Adds the mount of a relative path. A socket or a device is mounted from the host. A path
+    /// that containers can write to is in a folder that the host keeps. All other files are sent
+    /// with the service.
     async fn mount_local(
         &mut self,
         cli: &mut CliContext<'_>,

@@ -42,6 +42,7 @@ pub(super) struct RunArgs {
     words: Vec<String>,
 }
 
+/// `longshore deploy run`: runs a job, or a command in a new container of a service.
 pub(super) async fn run(cli: &mut CliContext<'_>, mut args: RunArgs) -> Result<(), CliError> {
     let project = take_project(cli, &mut args.words).await?;
     let Some((service, command)) = args.words.split_first() else {
@@ -91,7 +92,8 @@ pub(super) async fn start(
     }
 }
 
-/// The run with this number. Fails if it has ended without an exit code, as at its time limit.
+/// The run of a one-off container with this number. Fails if it has ended without an exit code, as
+/// at its time limit.
 fn find_run(view: ActivityView, number: u64) -> Result<OneOffView, CliError> {
     let Some(run) = view.runs.into_iter().find(|run| run.number == number) else {
         return Err(CliError::new(Exit::Failed, format!("run {number} is not on record any more")));
@@ -109,7 +111,8 @@ fn waits_for(project: ProjectView, name: &str) -> Option<String> {
     project.services.into_iter().chain(project.jobs).find(|service| service.name == name)?.waiting
 }
 
-/// Waits until the run has a container, and reports each new reason for the wait.
+/// Waits until a one-off container has started, or its run has ended. Reports each new reason for
+/// the wait.
 async fn until_started(
     cli: &mut CliContext<'_>,
     project: &str,

@@ -13,8 +13,11 @@ use longshore_compose::{Build, Content, Dockerfile, Input, NamedContext, Placeho
 use crate::cli::build::placeholders_of_context;
 use crate::cli::error::{CliError, Exit};
 
-/// Fails if the deploy of a commit would use a placeholder, and lists the used ones for the node.
+/// When the fleet deploys a commit, its submodules and Git LFS files are at first only
+/// placeholders. If the deploy would use some, lists them in a file so that the node can fetch
+/// them, and fails.
 pub(super) fn check(input: &Input) -> Result<(), CliError> {
+    // Only the deploy of a commit has a root.
     let Some(root) = &input.root else { return Ok(()) };
     let failed = |error: io::Error| {
         CliError::new(Exit::Failed, format!("cannot use the lists of submodules and LFS files: {error}"))
@@ -33,8 +36,8 @@ pub(super) fn check(input: &Input) -> Result<(), CliError> {
     Err(CliError::new(Exit::Failed, format!("{} was not fetched", first.display())))
 }
 
-/// The placeholders in the project's secrets, configs, mounts and builds. `refused`: those that the
-/// node cannot fetch.
+/// The placeholders (submodules and Git LFS files that are not fetched) that the project's secrets,
+/// configs, mounts and builds use. `refused`: those that the node cannot fetch.
 fn used_by_project(
     project: &Project,
     placeholders: &Placeholders,
@@ -64,6 +67,8 @@ fn used_by_project(
     used
 }
 
+/// The placeholders (submodules and Git LFS files that are not fetched) in the local contexts of a
+/// build.
 fn used_by_build(build: &Build, placeholders: &Placeholders) -> Vec<PathBuf> {
     let mut used = Vec::new();
     if build.repository.is_none() {
@@ -71,6 +76,7 @@ fn used_by_build(build: &Build, placeholders: &Placeholders) -> Vec<PathBuf> {
     }
     for context in build.contexts.values() {
         if let NamedContext::Folder(folder) = context {
+            // An additional context has no Dockerfile.
             used.extend(placeholders_of_context(folder, &Dockerfile::Inline(String::new()), placeholders));
         }
     }

@@ -83,8 +83,8 @@ impl BuildHost {
             {
                 request.tags.push(name.clone());
             }
-            // A plain build takes the tag over, so that deploys stop using the image with
-            // overrides.
+            // With this tag, deploys run the image instead of building their own. A plain build
+            // takes an existing tag over, so that they stop using the image with overrides.
             if let Some(tag) = prebuilt_tag(&self.project, planned)
                 && (differs_from_deploy || present_tags.contains(&tag))
             {
@@ -108,11 +108,14 @@ fn name_of(argument: &str) -> Option<&str> {
     argument.split('=').next()
 }
 
-/// The tag under which a deploy looks for a prebuilt image: a hash of the build's files and
-/// options. `None`: the project's name is not valid in the name of an image.
+/// The tag under which a deploy looks for an image of `compose build`: a hash of the build's files
+/// and options. `None`: the build has no name, or the project's name is not valid in the name of an
+/// image.
 fn prebuilt_tag(project: &str, planned: &ServiceBuild) -> Option<String> {
+    // The temporary service of `compose run` uses the image of the service that it stands for.
     let name = planned.name.as_deref()?.trim_end_matches(STAND_IN_SUFFIX);
-    // The digest of the context changes with the times of its files.
+    // The context's digest changes with the times of its files, so the hash of their content takes
+    // its place.
     let plain =
         BuildRequest { context: planned.content.clone(), secrets: Vec::new(), ..planned.build.clone() };
     let hash = blake3::hash(&serde_json::to_vec(&(name, plain)).ok()?).to_hex();
@@ -144,6 +147,7 @@ pub(super) async fn use_images(
         }
 
         service.build = None;
+        // Images that the service mounts may still need the earlier builds.
         if service.mounted_images.is_empty() {
             service.earlier_builds.clear();
         }

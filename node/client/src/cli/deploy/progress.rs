@@ -85,6 +85,7 @@ impl Log {
             let last = self.last_lines.get(&service.name);
             let line = match &service.waiting {
                 Some(waiting) => waiting.clone(),
+                // A service that has never waited needs no line.
                 None if is_ready(service) && last.is_some() => READY.to_owned(),
                 None => continue,
             };

@@ -88,9 +88,12 @@ async fn settled_protection(client: &Client, name: &str) -> Option<SessionProtec
     }
 }
 
-/// What keeps the data of a project from being safe. `has_plain_failover`: see [`Protection`].
+/// Notes about gaps in the project's backups and failover. `None`: the project has no data to
+/// protect, or the node cannot tell. `has_plain_failover`: the file's `failover` is a single value.
 async fn notes(client: &Client, name: &str, has_plain_failover: bool) -> Option<Vec<String>> {
     let protection = settled_protection(client, name).await?;
+    // The node tracks backups in a session with the project's name. Its `runs` are the containers
+    // with volumes.
     let view = client.inspect_session(name).await.ok().filter(|view| !view.runs.is_empty())?;
 
     let mut notes = Vec::new();
@@ -100,6 +103,7 @@ async fn notes(client: &Client, name: &str, has_plain_failover: bool) -> Option<
              `failover: {{max_loss: 20m}}` lets it start on a backup, and lose that much"
         ));
     }
+    // A user who has turned backups off (`declined`) needs no reminder.
     if let Some(gap) = view.unprotected
         && !protection.declined
     {
@@ -121,6 +125,7 @@ async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> Str
     let mut lines = Vec::from_iter(notes.iter().map(|note| format!("note: {note}")));
     match ask_host_loss(&client, name).await {
         Ok(line) => lines.extend(line),
+        // An older node lacks this endpoint.
         Err(error) if is_not_found(&error) => {}
         Err(error) => lines.push(format!("If its host dies: unknown ({error}); ask `longshore what-if`")),
     }

@@ -43,8 +43,10 @@ pub(super) struct RemoveOptions {
     format: FormatArgs,
 }
 
+/// `longshore down`: removes the named project, or else the one of this folder.
 pub(in crate::cli) async fn down(cli: &mut CliContext<'_>, args: DownArgs) -> Result<(), CliError> {
     if let Some(name) = args.name.as_ref().or(args.source.project.as_ref()) {
+        // A bare name may be meant as a service. `-p NAME` is always a project.
         if args.options.volumes && args.name.is_some() {
             refuse_a_service(cli, name).await?;
         }
@@ -64,7 +66,8 @@ pub(in crate::cli) async fn down(cli: &mut CliContext<'_>, args: DownArgs) -> Re
     remove(cli, &name, args.options).await
 }
 
-/// In Compose, `down -v db` means a service. It must not delete a project of that name.
+/// Fails if `name` is a service of this folder's project. In Compose, `down -v db` means the
+/// service, so it must not delete a project of that name.
 async fn refuse_a_service(cli: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
     let input = SourceArgs::default().input(cli.terminal)?;
     let is_service = match longshore_compose::load(&input) {
@@ -100,17 +103,21 @@ pub(super) async fn remove(
     cli.show(options.format.format, &before, |view, _| removed(view, data.as_ref(), options.forget_data))
 }
 
-/// Removes a project so that its record has all data. Redis, for one, first writes when it ends, and
-/// only a deployed project takes note of that.
+/// Stops a project, removes it, and waits for that. The stop comes first because some programs,
+/// such as Redis, write their first data when they end, and the fleet only notices new data while
+/// the project is deployed.
 pub(super) async fn remove_after_last_writes(cli: &mut CliContext<'_>, name: &str) -> Result<(), CliError> {
     let Some(mut view) = find(&cli.client, name).await? else { return Ok(()) };
     if !is_rolling(&view) && !view.services.is_empty() {
         let stopping = cli.client.stop_project(name, &ServiceChoice::default()).await?;
         follow::until_none_lags(cli, stopping, "stop", |service| !follow::has_stopped(service)).await?;
+        // The reply is not needed: the request makes the node record the new data.
         cli.client.project_data(name).await?;
     }
-    // A project that follows a repository has a record before its first deploy.
-    if !matches!(view.state, ProjectState::Removed | ProjectState::Removing) || view.revision == 0 {
+    let has_begun_removal = matches!(view.state, ProjectState::Removed | ProjectState::Removing);
+    // A project that follows a repository has a record before its first deploy, which must go too.
+    let was_never_deployed = view.revision == 0;
+    if !has_begun_removal || was_never_deployed {
         let forgets_data = false;
         view = cli.client.remove_project(name, forgets_data).await?;
     }
@@ -132,14 +139,16 @@ async fn remove_with_data(
     let planned = client.delete_project_data(name, &deletion).await?;
 
     let asks = cli.terminal.stdin_is_terminal && !options.yes;
-    if asks && planned.places.iter().any(|place| place.kept_because.is_none()) {
+    let deletes_something = || planned.places.iter().any(|place| place.kept_because.is_none());
+    if asks && deletes_something() {
         cli.terminal.report(&fates(name, &planned, "to be deleted"));
         cli.terminal.confirm(&format!("Remove {name}, and delete this data?"), options.yes)?;
     }
 
     remove_after_last_writes(cli, name).await?;
     deletion.dry_run = false;
-    // A project without data has no record after its removal.
+    // A project without data has no record after its removal. Then the result is what the dry run
+    // has listed as staying.
     let deleted = if_found(client.delete_project_data(name, &deletion).await)?.unwrap_or_else(|| {
         let mut rest = planned;
         rest.places.retain(|place| place.kept_because.is_some());
@@ -150,7 +159,8 @@ async fn remove_with_data(
     })
 }
 
-/// Such as `volume shop_db on ash (as shop_db.g2-7-81-0)`.
+/// Describes a volume or folder and where it is, such as
+/// `volume shop_db on ash (as shop_db.g2-7-81-0)`.
 fn in_words(place: &DataPlace) -> String {
     let DataPlace { data, node, location, .. } = place;
     let on = if node.is_empty() { String::new() } else { format!(" on {node}") };
@@ -166,8 +176,8 @@ fn in_words(place: &DataPlace) -> String {
     printable(&format!("{data}{on}{exactly}"))
 }
 
-/// A line for each volume and folder, and for what else stays. `deleted`: the words before each
-/// thing that goes.
+/// A line for each volume and folder that says whether it is deleted or stays, and lines for the
+/// caches and backups that stay. `deleted`: the label of what goes, such as `to be deleted`.
 fn fates(name: &str, data: &ProjectData, deleted: &str) -> String {
     let (going, staying): (Vec<_>, Vec<_>) =
         data.places.iter().partition(|place| place.kept_because.is_none());

@@ -74,8 +74,9 @@ pub(super) fn located(error: impl Into<CliError>, project: &Project) -> CliError
     error
 }
 
-/// Removes the dependencies that `--no-deps` has left out of the deploy. A dependency that runs
-/// stays, since it orders the starts after a failover.
+/// Removes from `depends_on` the services that `--no-deps` has left out of the deploy. A dependency
+/// that runs stays, since it orders the starts after a failover. `known`: the project as it is
+/// deployed, if it is.
 pub(super) fn drop_absent_needs(
     service: &mut ServiceRequest,
     project: &Project,
@@ -192,6 +193,8 @@ fn hook(hook: &compose::Hook) -> ServiceHook {
     ServiceHook { command, env: pairs(&environment), user, working_dir, privileged: is_privileged }
 }
 
+/// The settings of a service that `docker run` has too, without mounts, networks and published
+/// ports.
 fn container(service: &compose::Service) -> RunRequest {
     let mut options = service.options.clone();
     if !service.exposed.is_empty()
@@ -206,6 +209,7 @@ fn container(service: &compose::Service) -> RunRequest {
         name: service.container_name.clone(),
         command: service.command.clone().unwrap_or_default(),
         entrypoint: service.entrypoint.clone(),
+        // A name without a value removes the variable, even if the image sets it.
         env: [pairs(&service.environment), service.unset.clone()].concat(),
         memory_bytes: service.memory_bytes,
         cpu_millis: service.cpu_millis,
@@ -235,8 +239,9 @@ fn add_networks(project: &Project, service: &compose::Service, request: &mut Ser
     }
 }
 
-/// The proxies serve the fixed TCP ports of containers that a host can reach. The engine publishes
-/// the others. `request` must have its networks already.
+/// Adds each port of the service to `published` if the fleet's proxies can serve it, or else to the
+/// ports that Docker publishes. The proxies serve fixed TCP ports of containers that their host can
+/// reach. `request` must have its networks already.
 fn add_ports(service: &compose::Service, request: &mut ServiceRequest) {
     let is_open_bridge = |network: &ServiceNetwork| {
         !network.internal && network.driver.as_deref().is_none_or(|driver| driver == "bridge")

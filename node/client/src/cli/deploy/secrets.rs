@@ -120,7 +120,9 @@ pub(super) fn secrets(project: &Project, service: &compose::Service) -> Result<V
 
     for grant in &service.configs {
         let content = &project.configs[&grant.source];
+        // A `copied` config is written into the container, and not mounted.
         let copied = match content {
+            // `Packer::mount` sends these.
             Content::File(_) => continue,
             Content::Value(_) => can_copy_to(service, &grant.target),
             Content::External(_) => false,

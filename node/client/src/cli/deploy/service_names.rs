@@ -23,6 +23,7 @@ pub(in crate::cli) async fn copy(cli: &mut CliContext<'_>, args: CopyArgs) -> Re
     crate::cli::copy::copy(cli, args).await
 }
 
+/// `longshore stats`. Names of this folder's services stand for their containers.
 pub(in crate::cli) async fn stats(cli: &mut CliContext<'_>, mut args: StatsArgs) -> Result<(), CliError> {
     if let Some(own) = own_services(cli, &args.names).await {
         let services = own.services.into_iter().filter(|service| args.names.contains(&service.name));
@@ -36,6 +37,7 @@ pub(in crate::cli) async fn stats(cli: &mut CliContext<'_>, mut args: StatsArgs)
     crate::cli::stats::stats(cli, args).await
 }
 
+/// `longshore rm`. With names of this folder's services, it is `compose rm`.
 pub(in crate::cli) async fn remove_containers(
     cli: &mut CliContext<'_>,
     args: RemoveArgs,
@@ -48,8 +50,11 @@ pub(in crate::cli) async fn remove_containers(
     Box::pin(short_form(cli, &words)).await
 }
 
+/// `longshore scale`. The name is that of a run, which is a set of equal containers, or else of a
+/// service of this folder's project. For a service, this is `compose scale`.
 pub(in crate::cli) async fn resize(cli: &mut CliContext<'_>, args: ResizeArgs) -> Result<(), CliError> {
-    // A run that waits for a host or an image has no container.
+    // A run of the same name comes first. `own_services` only looks at containers, and so misses a
+    // run that still waits for a host or an image.
     let is_service = own_services(cli, std::slice::from_ref(&args.run)).await.is_some()
         && matches!(
             cli.client.inspect_run(&args.run).await,

@@ -31,6 +31,7 @@ pub(super) async fn means_a_project(
 
     // A project's group may have no quorum, and containers must be reachable then.
     let listed = cli.client.list_containers(None).await.unwrap_or_default().containers;
+    // The name `web` also means the containers `web.1` and `web.2`.
     let is_container = listed
         .iter()
         .any(|container| container.name.split('.').next() == Some(name) || container.name == *name);
@@ -76,6 +77,7 @@ async fn chosen_services(
         let project = take_project(cli, &mut names).await?;
         return Ok(Some(ChosenServices { project, services: names }));
     }
+    // `restart shop-web` names a container, and restarts its service.
     if change == Change::Restart && args.on.is_none() {
         return Ok(of_containers(cli, &names).await);
     }
@@ -87,6 +89,7 @@ fn options_of_containers() -> CliError {
         .hint("leave them out; `stop_grace_period` in the compose file sets the time")
 }
 
+/// Restarts, stops or starts the chosen services, within the time of `--timeout`.
 async fn change_services(
     cli: &mut CliContext<'_>,
     change: Change,
@@ -130,8 +133,10 @@ pub(in crate::cli) async fn start(cli: &mut CliContext<'_>, args: ContainersArgs
     }
 }
 
+/// `longshore exec`: runs a command in a container of a service, or in a plain container.
 pub(in crate::cli) async fn exec(cli: &mut CliContext<'_>, mut args: ExecArgs) -> Result<(), CliError> {
     if args.index.is_some() || means_a_project(cli, Some(&args.name)).await? {
+        // As in Compose, a service needs no `-it`.
         if !args.interactive && !args.tty {
             let usual = AttachOptions::implied(cli.terminal);
             args.interactive = usual.input;

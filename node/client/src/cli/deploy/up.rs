@@ -48,6 +48,8 @@ impl UpArgs {
         self.within.is_some()
     }
 
+    /// What this deploy does with detached folders: the user's folders that the containers used
+    /// directly, until a move or a restore gave them a copy.
     fn detached_folders(&self) -> Detached {
         // All files of a fresh checkout look changed, so the host compares commits by content.
         if self.deploys_a_commit() || self.move_without_data {
@@ -75,6 +77,7 @@ pub(in crate::cli) async fn what_if(
     let mut project = load(cli, &mut args)?;
     let mut local = LocalBuilds::new(&project, args.dry_run);
     let mut data_notes = DataNotes::new(args.yes);
+    // An error is returned only after the release, as in `put_on_record`.
     let request = prepare(cli, &mut project, &args, &mut local, &mut data_notes).await;
     local.release(cli).await;
 
@@ -105,10 +108,12 @@ fn load(cli: &mut CliContext<'_>, args: &mut UpArgs) -> Result<Project, CliError
 /// service. If the project has none of that name, `args` is changed to `--build=local`.
 fn load_with_builder(mut input: Input, args: &mut UpArgs) -> Result<Project, String> {
     let loaded = longshore_compose::load(&input).map_err(|error| error.to_string());
+    // `Some(None)` is `--build` without a value.
     let is_ambiguous = args.build == Some(None) && args.services.iter().any(|name| name == LOCAL);
     if !is_ambiguous {
         return loaded;
     }
+    // The load has found all named services, so `local` is one of them.
     if let Ok(mut project) = loaded {
         project.notes.push("`local` is a service here; `--build=local` builds on this machine".to_owned());
         return Ok(project);
@@ -161,6 +166,7 @@ pub(super) async fn put_on_record(
     Ok(begun)
 }
 
+/// Sends what the deploy needs, and asks the node to begin it. Does not wait for its end.
 async fn submit(
     cli: &mut CliContext<'_>,
     mut project: Project,
@@ -204,6 +210,7 @@ async fn prepare(
     let request::PackedServices { mut services, notes: service_notes } =
         request::services(cli, project, known, args).await?;
     if !args.deploys_a_commit() {
+        // Images that `compose build` has made of the same files replace their builds.
         let host = prebuilt::BuildHost::new(&project.name, known);
         let rebuilds = args.build.is_some() && !args.dry_run;
         Box::pin(prebuilt::use_images(cli, host, &mut services, rebuilds)).await?;
@@ -232,11 +239,13 @@ async fn git_checkout(cli: &CliContext<'_>, project: &Project) -> Option<GitChec
     Some(checkout)
 }
 
+/// The settings of a request that concern the whole project.
 fn request_without_services(project: &Project, args: &UpArgs) -> DeployRequest {
     DeployRequest {
         origin: project_origin::origin(&project.folder),
         take_over: args.take_over,
         prune: args.prune || project.removes_orphans,
+        // `prune` must spare the services of the file that this deploy leaves out.
         keep: project.others.iter().cloned().collect(),
         compose: request::compose_project(project),
         failover: match project.failover {
@@ -274,6 +283,8 @@ pub(super) async fn conclude(
     cli.show(format, begun, |begun, colour| project_view::changes(begun, colour) + &last_line)
 }
 
+/// Shows the notes and changes of a deploy, its progress, and then the table of services. Fails if
+/// the deploy has failed.
 async fn show_until_ended(
     cli: &mut CliContext<'_>,
     begun: &DeployView,

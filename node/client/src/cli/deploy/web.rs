@@ -16,10 +16,13 @@ fn logins_secret(project: &Project, logins: Logins) -> Result<ServiceSecret, Cli
         Logins::Lines(lines) => (Content::Value(lines), "basicauth.users".to_owned()),
     };
     let value = value_of(&key, &content)?;
+    // An external secret has its own name in the fleet.
     let name = if let Content::External(name) = content { name } else { key };
     Ok(ServiceSecret { name, value, ..ServiceSecret::default() })
 }
 
+/// Converts a service's routes, canary and scaling to the types of the API. Reads the secrets of
+/// routes with logins.
 pub(super) fn web(project: &Project, given: &Web) -> Result<ServiceWeb, CliError> {
     let convert_route = |route: Route| {
         let (forward_auth, headers) = route.forward_auth.unzip();

@@ -11,7 +11,7 @@ use super::super::up::{put_on_record, report_notes};
 use super::super::{UpArgs, follow};
 use super::lifecycle::{exit_with, stop_services};
 use super::logs::{LogReader, POLL};
-use super::members::{exit_of_service, has_started_all, members};
+use super::members::{exit_of_service, failed_after_starting_all, members};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::printable;
@@ -89,7 +89,8 @@ impl AttachOptions {
         self.abort_on_container_exit || self.exit_code_from.is_some()
     }
 
-    /// Decides which services are shown and watched. `named`: the services on the command line.
+    /// Decides which services have their output shown, and which are watched: their exits end the
+    /// command. `named`: the services on the command line.
     pub(super) fn plan(&self, project: &Project, named: &[String]) -> Result<Attachment, CliError> {
         let all = Vec::from_iter(project.services.keys().cloned());
         if let Some(name) = self.attach.iter().chain(&self.exit_code_from).find(|name| !all.contains(name)) {
@@ -128,6 +129,9 @@ struct Observer {
     has_reported_the_deploy: bool,
 }
 
+/// `compose up` without `--detach`: deploys, and prints the containers' output until they end.
+/// Stops them at Ctrl-C, or at an exit that aborts the command. `known`: the project as it is
+/// deployed, if it is.
 pub(super) async fn up(
     cli: &mut CliContext<'_>,
     project: Project,
@@ -157,18 +161,21 @@ pub(super) async fn up(
     };
     // As under Compose, the end of a CI job or of a systemd unit stops the containers too.
     cli.interrupt = Box::pin(async {
+        // If the signals cannot be watched, that must not count as an interrupt.
         if signals::stop_requested().await.is_err() {
             std::future::pending::<()>().await;
         }
     });
 
     match Box::pin(observer.until_the_end(cli)).await {
+        // The containers have ended by themselves.
         Ok(None) => observer.logs.print_rest(cli).await,
         Ok(Some(first_code)) => {
             Box::pin(observer.stop(cli)).await?;
             exit_with(observer.final_code(cli, first_code).await?)
         }
         Err(error) if error.exit == Exit::Interrupted => {
+            // The first interrupt is used up.
             cli.interrupt = signals::interrupt();
             cli.terminal.report("stopping the containers; another Ctrl-C does not wait for that\n");
             Box::pin(observer.stop(cli)).await?;
@@ -179,8 +186,9 @@ pub(super) async fn up(
 }
 
 impl Observer {
-    /// Prints progress and output. Returns the exit code that aborts the command, or `None` once
-    /// all watched containers have ended.
+    /// Prints progress and output. Returns the exit code that aborts the command, as with
+    /// `--abort-on-container-exit`. `None`: all watched containers have ended, or the project is
+    /// gone.
     async fn until_the_end(&mut self, cli: &mut CliContext<'_>) -> Result<Option<i64>, CliError> {
         loop {
             let view = match find(&cli.client, &self.project).await {
@@ -218,12 +226,14 @@ impl Observer {
         }
     }
 
+    /// Prints what each service waits for, if that has changed.
     fn report_progress(&mut self, cli: &mut CliContext<'_>, view: &ProjectView) {
         for service in &view.services {
             let Some(waiting) = &service.waiting else { continue };
             // Numbers in brackets change all the time, and would bury the containers' output.
             let words = without_numbers(waiting).to_owned();
-            if self.waits.insert(service.name.clone(), words.clone()) != Some(words) {
+            let last_words = self.waits.insert(service.name.clone(), words.clone());
+            if last_words != Some(words) {
                 cli.terminal.report(&format!("{} {}\n", service.name, printable(waiting)));
             }
         }
@@ -231,7 +241,8 @@ impl Observer {
 
     /// Prints the result of a deploy that has ended, and fails if Compose would have failed too.
     fn report_deploy(&self, cli: &mut CliContext<'_>, view: &ProjectView) -> Result<(), CliError> {
-        if has_started_all(view, &self.attachment.all) {
+        // Compose calls that a success.
+        if failed_after_starting_all(view, &self.attachment.all) {
             return Ok(());
         }
         follow::verdict(view, &mut |text| cli.terminal.report(text))?;

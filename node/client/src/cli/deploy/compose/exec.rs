@@ -78,6 +78,7 @@ pub(super) struct CopyOptions {
     index: Option<u32>,
 }
 
+/// `compose exec`: runs a command in a running container of a service.
 pub(super) async fn exec(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -116,6 +117,7 @@ pub(super) async fn exec(
     Ok(())
 }
 
+/// `compose cp`: copies files between this machine and the containers of a service.
 pub(super) async fn copy(
     cli: &mut CliContext<'_>,
     files: &Files,

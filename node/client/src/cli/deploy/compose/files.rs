@@ -72,14 +72,15 @@ impl Files {
         load(&Input { skips_dependencies: !with_dependencies, ..self.input_for(services) })
     }
 
-    /// Applies `--pull` to all services. Without a policy, Compose pulls only a missing image, and
-    /// `longshore up` asks the registry.
+    /// Applies `--pull` to all services. If neither that nor the file sets a policy, `compose`
+    /// pulls only a missing image, and a short form such as `longshore up` asks the registry.
     pub(super) fn set_pull_policy(&self, project: &mut Project, asked: PullPolicy) {
         for service in project.services.values_mut() {
             let policy = match asked {
                 PullPolicy::Always => "always",
                 PullPolicy::Missing => "missing",
                 PullPolicy::Never => "never",
+                // `Policy` is the default of `--pull`, and means the policy of the file.
                 PullPolicy::Policy if self.is_short || service.options.contains_key("pull") => continue,
                 PullPolicy::Policy => "missing",
             };

@@ -111,7 +111,7 @@ pub(super) fn exit_with(code: i64) -> Result<(), CliError> {
 }
 
 /// Waits for the end of a deploy, during which the fleet refuses to stop, start or restart
-/// services.
+/// services. Returns the project's last view, also if the deploy is stuck waiting for a host.
 async fn until_settled(cli: &mut CliContext<'_>, project: &str) -> Result<ProjectView, CliError> {
     let mut view = cli.client.inspect_project(project).await?;
     if is_rolling(&view) {
@@ -154,7 +154,7 @@ pub(super) async fn stop_services(
 }
 
 /// Kills the containers that have been stopping for longer than `grace`. Each service has its own
-/// time, since it is only stopped after those that depend on it.
+/// time, since it is only stopped after those that depend on it. Runs until it is dropped.
 async fn kill_laggards(client: &Client, project: &str, services: &[String], grace: Duration) -> Infallible {
     let mut stopping_since = BTreeMap::new();
     loop {
@@ -231,6 +231,8 @@ pub(super) async fn restart(
     Change::Restart.run(cli, &project, services).await
 }
 
+/// `compose kill`: sends a signal to the containers. After SIGKILL the services stay stopped, as
+/// under Docker.
 pub(super) async fn kill(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -240,7 +242,8 @@ pub(super) async fn kill(
     let signal = options.signal.to_uppercase();
     let is_sigkill = [KILL, "KILL", "9"].contains(&signal.as_str());
     if is_sigkill {
-        // Whatever this says, the containers must be killed; the stop below reports its failures.
+        // Keeps the fleet from restarting the containers. They must be killed even if this fails;
+        // the stop below reports its own failures.
         let _ = freeze_and_stop(&cli.client, &selection).await;
     }
 
@@ -265,6 +268,8 @@ async fn freeze_and_stop(client: &Client, selection: &Selection) -> Result<(), C
     Ok(())
 }
 
+/// `compose down`: removes the whole project if no service would stay, and otherwise only the
+/// containers of the selected services and of their dependants.
 pub(super) async fn down(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -301,7 +306,8 @@ pub(super) async fn down(
     Ok(())
 }
 
-/// The services that still have containers after `down` has removed the selected ones.
+/// The services that still have containers after `down` has removed the selected ones. An orphan is
+/// a deployed service that the file does not have.
 fn staying_services(selection: &Selection, removes_orphans: bool) -> Vec<String> {
     let mut staying = Vec::new();
     for service in &selection.view.services {
@@ -324,7 +330,7 @@ fn whole_project_args(
     if options.volumes {
         words.push("--volumes");
     }
-    // Compose deletes no folders, and does not ask.
+    // The user has typed `compose down`, and Compose deletes no folders and does not ask.
     if !files.is_short {
         if options.volumes {
             words.push("--keep-folders");
@@ -367,6 +373,8 @@ async fn remove_services(
     deploy_quietly(cli, project, UpArgs { prune, ..args_of(&[])? }).await
 }
 
+/// `compose rm`: removes the containers of the stopped services, and with `--stop` also those of
+/// running ones.
 pub(super) async fn remove(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -389,7 +397,7 @@ pub(super) async fn remove(
     remove_services(cli, files, &services, prune).await
 }
 
-/// Exits with the code of the last service.
+/// `compose wait`: waits until each service has exited, and exits with the code of the last one.
 pub(super) async fn wait(
     cli: &mut CliContext<'_>,
     files: &Files,

@@ -125,10 +125,11 @@ fn status(container: &ContainerView) -> String {
     }
 }
 
-/// The published ports of a container, each as `ADDRESS:PORT->TARGET/PROTOCOL`. The proxy serves
-/// most, so the engine knows only the rest.
+/// The published ports of a container, each as `ADDRESS:PORT->TARGET/PROTOCOL`: first those that
+/// the fleet's proxy serves, and then those that Docker publishes.
 fn ports(member: &Member) -> Vec<String> {
     let mut ports = Vec::new();
+    // `(host)` marks a port that Docker publishes. The container lists those itself.
     for port in member.service.ports.iter().filter(|port| !port.ends_with("(host)")) {
         let has_address = port.contains(':');
         ports.push(if has_address { format!("{port}/tcp") } else { format!("0.0.0.0:{port}/tcp") });
@@ -137,7 +138,8 @@ fn ports(member: &Member) -> Vec<String> {
     ports
 }
 
-/// The address in a text of [`ports`] that leads to `target`. Both sides may be ranges.
+/// If `text`, such as `0.0.0.0:8080->80/tcp`, publishes the container's port `target`, returns the
+/// address for it. Both sides of `text` may be ranges. `protocol`: `/tcp` or `/udp`.
 fn published(text: &str, target: u16, protocol: &str) -> Option<String> {
     let (outside, inside) = text.strip_suffix(protocol)?.split_once("->")?;
     let (address, outside) = outside.rsplit_once(':')?;
@@ -299,6 +301,8 @@ pub(super) async fn stats(
     crate::cli::stats::stats(cli, args_of(&words)?).await
 }
 
+/// `compose ls`: lists the projects with running containers, and with `--all` also the stopped
+/// ones.
 pub(super) async fn projects(cli: &mut CliContext<'_>, options: ProjectsOptions) -> Result<(), CliError> {
     let mut rows = Vec::new();
     for view in cli.client.list_projects().await? {

@@ -200,6 +200,7 @@ impl LogReader {
         self.open(client, members).await?;
         self.query.tail = None;
         for source in self.sources.values_mut() {
+            // So `has_read` does not count these logs, whose beginning was skipped.
             source.service = None;
         }
         Ok(())
@@ -227,6 +228,7 @@ impl LogReader {
                     query.tail = None;
                     query.last_s = Some(whole_seconds(at.elapsed()));
                 }
+                // Its log is open, or was read to its end.
                 Some(_) => continue,
             }
 
@@ -273,6 +275,7 @@ impl LogReader {
         }
     }
 
+    /// Prints a piece of output, or notes that a log has ended or is incomplete.
     fn handle(&mut self, cli: &mut CliContext<'_>, event: Event) -> Result<(), CliError> {
         match event {
             Event::Output(OutputView::Piece { node, container, stream, data }) => {

@@ -24,7 +24,8 @@ impl Member {
     }
 }
 
-/// The containers that the engines have for these services of a project.
+/// The containers of these services of a project, each as its host's Docker lists it. Leaves out
+/// those that no host lists.
 pub(super) async fn members(
     client: &Client,
     view: &ProjectView,
@@ -34,10 +35,12 @@ pub(super) async fn members(
     let containers = meant.iter().flat_map(|service| &service.containers);
     let mut nodes = BTreeSet::from_iter(containers.map(|container| container.node.as_str()));
 
+    // A container that waits for a host has an empty node.
     nodes.remove("");
     if nodes.is_empty() {
         return Ok(Vec::new());
     }
+    // `None` asks all nodes.
     let only_node = if nodes.len() == 1 { nodes.pop_first() } else { None };
     let mut listed = client.list_containers(only_node).await?.containers;
 
@@ -82,9 +85,10 @@ pub(super) fn exit_of_service(view: &ProjectView, name: &str) -> Option<i64> {
     service.containers.iter().filter(|container| container.current).find_map(exit_code)
 }
 
-/// Whether Compose would call a failed deploy a success: it only starts containers, and does not
-/// look at what becomes of them.
-pub(super) fn has_started_all(view: &ProjectView, services: &[String]) -> bool {
+/// Whether the last deploy has failed, but only after it had started all containers of these
+/// `services`. Compose calls that a success, since it does not look at what becomes of them. False
+/// for a deploy that has succeeded.
+pub(super) fn failed_after_starting_all(view: &ProjectView, services: &[String]) -> bool {
     let has_started = |service: &ServiceView| {
         let started = service
             .containers

@@ -128,7 +128,7 @@ impl ComposeArgs {
             terminal.set_colour(choice);
         }
 
-        // The short forms have these options after the verb.
+        // The short forms, typed without `compose`, have options such as `--file` after the verb.
         match &mut self.verb {
             Verb::Up(options) => self.source.append(&mut options.source),
             Verb::Down(options) => self.source.append(&mut options.source),
@@ -145,6 +145,8 @@ impl ComposeArgs {
     }
 }
 
+/// `longshore compose`: runs the verb, and exits as Compose would. A short form, typed without
+/// `compose`, keeps Longshore's own exit codes.
 pub(in crate::cli) fn compose(
     global: &GlobalArgs,
     mut args: ComposeArgs,

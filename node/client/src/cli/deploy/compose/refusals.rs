@@ -102,7 +102,8 @@ const OPTIONS: &[RefusedOption] = &[
     ),
 ];
 
-/// These words as one would type them after `longshore`. `None` if they may have a secret.
+/// These words as one would type them after `longshore`. `None` if they may have a secret, as after
+/// `--env`, or cannot be printed.
 pub(in crate::cli) fn typed_line(words: &[OsString]) -> Option<String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=@,+%".contains(c);
     let mut line = "longshore".to_owned();
@@ -122,8 +123,9 @@ pub(in crate::cli) fn typed_line(words: &[OsString]) -> Option<String> {
     Some(line)
 }
 
-/// Explains why clap has rejected `words`, which follow `longshore`. `None`: Compose would reject
-/// them too, so clap's own error is right.
+/// If clap has rejected a verb or an option that Compose has and the fleet refuses, returns an
+/// error that says why, and what to type instead. `None`: clap's own error stands. `words`: the
+/// line after `longshore`.
 pub(in crate::cli) fn refusal(words: &[OsString], error: &clap::Error) -> Option<CliError> {
     let refused = |what: &str, why: &str, instead: Option<Vec<OsString>>| {
         let hint = instead.and_then(|words| typed_line(&words)).unwrap_or_else(|| "leave it out".to_owned());

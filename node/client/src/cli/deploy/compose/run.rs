@@ -109,11 +109,13 @@ impl RunOptions {
         Some(json!({"services": {self.service(): keys}, "volumes": undeclared}))
     }
 
+    /// The request for a one-off container of `service`, with the command and options of the line.
     fn request(&self, cli: &CliContext<'_>, service: String) -> Result<OneOffRequest, CliError> {
         let unclosed = || CliError::new(Exit::Usage, "--entrypoint has a quote that is not closed");
         let entrypoint = self.entrypoint.as_deref().map(longshore_compose::split_command);
         let attached = self.process.attachment(cli.terminal);
         let mut env = streams::with_values(cli, self.process.env.clone());
+        // A name without a value is one that this environment lacks.
         env.retain(|variable| variable.contains('='));
         Ok(OneOffRequest {
             service,
@@ -136,6 +138,7 @@ impl RunOptions {
     }
 }
 
+/// `compose run`: deploys what the service needs, and runs a one-off container of it.
 pub(super) async fn run(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -150,6 +153,7 @@ pub(super) async fn run(
     let ended = Box::pin(one_off::start(cli, &project.name, request)).await;
 
     let was_interrupted = ended.as_ref().is_err_and(|error| error.exit == Exit::Interrupted);
+    // `prepare` may have deployed a stand-in: a temporary service with the file's version.
     let is_stand_in = service != *options.service();
     if is_stand_in
         && !options.process.detach
@@ -161,7 +165,9 @@ pub(super) async fn run(
     ended
 }
 
-/// Deploys what the run lacks. Returns the service from which its container is made.
+/// Deploys what the one-off container needs, and returns the deployed service from which the fleet
+/// makes it. If the named service runs another version than the file has, that is a stand-in: a
+/// temporary service with the file's version, and no containers.
 async fn prepare(
     cli: &mut CliContext<'_>,
     mut project: Project,
@@ -170,6 +176,7 @@ async fn prepare(
     let name = options.service();
     let deployed = find(&cli.client, &project.name).await?.map(|view| view.services).unwrap_or_default();
     let has_containers = deployed.iter().any(|service| service.name == *name && service.wanted > 0);
+    // The service must be deployed as the model for the one-off container, but must not start.
     if !has_containers && let Some(service) = project.services.get_mut(name) {
         remove_containers(service);
     }
@@ -179,9 +186,9 @@ async fn prepare(
     let change_of =
         |name: &String| changes.iter().find(|entry| entry.service == *name).map(|entry| entry.change);
 
-    // A run never replaces the containers of its own service.
-    let left_alone = if has_containers { leave_alone(&mut project, name) } else { None };
-    if let Some(service) = left_alone
+    // `compose run` never replaces the containers of its own service.
+    let taken_out = if has_containers { leave_alone(&mut project, name) } else { None };
+    if let Some(service) = taken_out
         && change_of(name) == Some(ServiceChange::Updated)
     {
         let stand_in_name = format!("{name}{STAND_IN_SUFFIX}");
@@ -210,7 +217,8 @@ fn into_stand_in(mut service: Service) -> Service {
     service
 }
 
-/// Removes the stand-in from the project, unless another run still uses it.
+/// Removes the temporary service that `compose run` has deployed. Waits a few seconds for its
+/// one-off containers to end, and leaves it if one still runs.
 async fn remove_stand_in(
     cli: &mut CliContext<'_>,
     mut project: Project,
@@ -218,7 +226,8 @@ async fn remove_stand_in(
 ) -> Result<(), CliError> {
     for _ in 0..LOOKS_MAX {
         let activity = follow::activity_again(cli, &project.name, "run").await?;
-        if activity.runs.iter().any(|run| run.service == stand_in && run.result.is_none()) {
+        let is_in_use = activity.runs.iter().any(|run| run.service == stand_in && run.result.is_none());
+        if is_in_use {
             continue;
         }
 

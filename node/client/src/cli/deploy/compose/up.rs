@@ -12,7 +12,7 @@ use super::super::up::{put_on_record, report_notes, roll_out};
 use super::super::{UpArgs, follow};
 use super::attached::{self, AttachOptions};
 use super::files::{Files, PullPolicy, load};
-use super::members::{exit_code, has_started_all};
+use super::members::{exit_code, failed_after_starting_all};
 use crate::cli::args::args_of;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
@@ -93,6 +93,7 @@ pub(super) struct ScaleOptions {
     no_deps: bool,
 }
 
+/// `compose up`: deploys the project, and then shows its output or only waits for the result.
 pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptions) -> Result<(), CliError> {
     let mut project = load_project(files, &options)?;
     // This checks the names in `--attach`, so it comes before any change.
@@ -104,6 +105,8 @@ pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptio
     }
     let recreated = recreated(&project, known.as_ref(), &options, files);
     let args = UpArgs {
+        // The project is loaded already, so `services` only chooses what is recreated. An empty
+        // list would mean all.
         force_recreate: !recreated.is_empty(),
         services: recreated,
         // `Some(None)` is `--build` without a value.
@@ -164,7 +167,7 @@ async fn up_detached(
     }
     // Without `--wait`, Compose succeeds once it has started all containers, even if they fail.
     match find(&cli.client, &name).await {
-        Ok(Some(view)) if view.revision > last_revision && has_started_all(&view, &services) => {
+        Ok(Some(view)) if view.revision > last_revision && failed_after_starting_all(&view, &services) => {
             cli.terminal.report(&format!("warning: {}; with --wait, that is an error\n", error.message));
             Ok(())
         }
@@ -196,7 +199,9 @@ fn use_images_as_they_are(project: &mut Project) {
     project.builders.clear();
 }
 
-/// `--no-recreate`: starts the services that have containers, and takes them out of the deploy.
+/// `--no-recreate`: takes the services that have containers out of the deploy, unless `--scale`
+/// names them. Starts those of them that are stopped. `known`: the project as it is deployed, if it
+/// is.
 async fn keep_containers(
     cli: &mut CliContext<'_>,
     project: &mut Project,
@@ -221,7 +226,8 @@ async fn keep_containers(
     Change::Start.run(cli, &project.name, stopped).await
 }
 
-/// Takes a service out of a deploy, and returns it.
+/// Takes a service out of a deploy, so that its containers stay as they are, and returns it.
+/// `None`: the deploy does not have it.
 pub(super) fn leave_alone(project: &mut Project, name: &str) -> Option<Service> {
     let service = project.services.remove(name)?;
     project.others.insert(name.to_owned());
@@ -232,8 +238,10 @@ pub(super) fn leave_alone(project: &mut Project, name: &str) -> Option<Service> 
     Some(service)
 }
 
-/// The services that get new containers in any case. Compose starts each container that has exited
-/// again, so that tests and migrations run at each `up`.
+/// The services that get new containers even if nothing has changed: those that an option forces,
+/// and those with an exited container. Compose starts such a container again, so that tests and
+/// migrations run at each `up`; the short form `longshore up` does not. `known`: the project as it
+/// is deployed, if it is.
 fn recreated(
     project: &Project,
     known: Option<&ProjectView>,
@@ -243,6 +251,8 @@ fn recreated(
     let has_exited = |name: &String| {
         let service = known.and_then(|view| view.services.iter().find(|service| service.name == *name));
         service.is_some_and(|service| {
+            // A service that has run to its end counts as ready, even after its containers are
+            // gone.
             let has_completed = service.wanted > 0 && service.ready > 0 && service.containers.is_empty();
             has_completed || service.containers.iter().any(|container| exit_code(container).is_some())
         })
@@ -264,7 +274,8 @@ pub(super) fn remove_containers(service: &mut Service) {
     service.routine.pre_start.clear();
 }
 
-/// A deploy that is a step of another verb, and so leaves standard output alone.
+/// Deploys as a step of another verb, and waits for the end. Prints nothing to standard output. As
+/// in Compose, a container that fails after its start is no error.
 pub(super) async fn deploy_quietly(
     cli: &mut CliContext<'_>,
     project: Project,
@@ -274,7 +285,7 @@ pub(super) async fn deploy_quietly(
     let begun = Box::pin(put_on_record(cli, project, args)).await?;
     report_notes(cli, &begun);
     let ended = follow::until_ended(cli, &begun).await?;
-    if has_started_all(&ended, &services) {
+    if failed_after_starting_all(&ended, &services) {
         return Ok(());
     }
     follow::verdict(&ended, &mut |text| cli.terminal.report(text))

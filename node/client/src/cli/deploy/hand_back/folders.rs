@@ -115,6 +115,7 @@ fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
+/// The disk of `path`, or of the nearest folder above it that exists.
 fn disk_of(path: &Path) -> io::Result<Disk> {
     let folder = path.ancestors().find(|above| above.is_dir()).unwrap_or(path);
     Ok(Disk { free_bytes: RealVolume::open(folder)?.free_bytes()?, device: folder.metadata()?.dev() })
@@ -146,6 +147,7 @@ impl Folder {
             bytes: folder.bytes,
             digest: folder.digest.clone(),
             left_at_ms: folder.left_at_ms,
+            // Until `check` has compared the two folders.
             is_due: true,
             written,
             path,
@@ -167,9 +169,11 @@ impl Folder {
 
     /// Whether the user's folder differs from the project's.
     fn differs(&self) -> io::Result<bool> {
+        // The project uses the user's folder itself.
         if self.source.as_ref() == Some(&self.path) {
             return Ok(false);
         }
+        // `ARRIVING` exists if an earlier attempt was interrupted in the middle of the exchange.
         if !exists(&self.path) || exists(&self.beside(ARRIVING)) {
             return Ok(true);
         }
@@ -177,8 +181,9 @@ impl Folder {
         Ok(blake3::Hash::from(present.digest).to_string() != self.digest)
     }
 
-    /// Fails if the folder cannot be replaced. Returns an objection that `--force` would pass over:
-    /// a sentence about the user's files that the project lacks.
+    /// Fails if the user's folder cannot be replaced by the project's data. Returns a sentence
+    /// about the user's newer files, if it has any and `force` is not set. `used`: the paths that
+    /// other projects mount.
     fn check(&self, used: &[UsedPath], force: bool) -> Result<Option<String>, CliError> {
         const USE_ANOTHER_COPY: &str = "run the command in another copy of the project's folder";
 
@@ -221,7 +226,8 @@ impl Folder {
         Err(self.failed(why).hint("unmount that, and repeat the command"))
     }
 
-    /// Names the user's files that were written after the project's data had left this folder.
+    /// A sentence that names the user's files that were written after the project had stopped using
+    /// this folder. `None`: there are none. `present`: the files of the user's folder.
     fn describe_newer_files(&self, present: &dyn VolumeFiles) -> Result<Option<String>, CliError> {
         let newer = written_after(present, self.left_at_ms).map_err(|error| self.failed(error))?;
         if newer.is_empty() {
@@ -240,6 +246,7 @@ impl Folder {
         Ok(Some(format!("{path} has newer files, which the project lacks: {names}")))
     }
 
+    /// Fails unless the folder's disk has room for `needed` bytes, and some to spare.
     fn check_room(&self, needed: u64) -> Result<(), CliError> {
         let free = disk_of(&self.path).map_err(|error| self.failed(error))?.free_bytes;
         // What an interrupted attempt has left counts as free, since this one deletes it.
@@ -304,6 +311,7 @@ impl Folder {
             self.exchange_whole(&copy.join(SINGLE_FILE), former)?;
             fs::remove_dir(copy)?;
         } else if self.has_compose_file || is_mount_point(&self.path) {
+            // This folder cannot be renamed: it is a mount point, or the user's shell may be in it.
             self.exchange_entries(copy, former)?;
         } else {
             self.exchange_whole(copy, former)?;
@@ -324,6 +332,7 @@ impl Folder {
         let arriving = self.beside(ARRIVING);
         // The folder stays, so it gets the owner, mode and attributes of the copy at the end.
         let top = RealVolume::open(copy)?;
+        // The first entry, with the empty path, is the folder itself.
         let (_, stat) = top.list()?.swap_remove(0);
         let details = top.details(b"", Kind::Folder)?;
         if exists(&arriving) {
@@ -352,9 +361,9 @@ impl Folder {
     }
 }
 
-/// Marks the folders that lack the project's data as due, and fails if one of those cannot be
-/// replaced. `objections`: those of the node, so that one refusal names all that `--force` would
-/// pass over.
+/// Sets `is_due` for the user's folders that lack the project's data, and fails if one of those
+/// cannot be replaced. `used`: the paths that other projects mount. `objections`: the node's
+/// reasons to refuse without `--force`. The folders add theirs, so that one error names all.
 pub(super) fn check(
     mut all: Vec<Folder>,
     destinations: &Destinations,
@@ -363,6 +372,7 @@ pub(super) fn check(
     mut objections: Vec<String>,
 ) -> Result<Vec<Folder>, CliError> {
     for folder in &mut all {
+        // A folder that the project uses directly is not replaced, and needs no permission.
         if folder.source.as_ref() != Some(&folder.path) {
             destinations.check(&folder.written, &folder.path)?;
         }

@@ -92,7 +92,8 @@ impl HandBack<'_> {
         Ok(self.client.hand_back(self.name, &self.request).await?)
     }
 
-    /// Prints the progress of a copy, and waits a moment.
+    /// Prints the progress of a copy if a line is due, and waits a moment. Fails at Ctrl-C. `done`
+    /// and `total` are bytes.
     async fn report(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -118,7 +119,8 @@ impl HandBack<'_> {
         }
     }
 
-    /// The folders of the hand-back, each marked if it has to be copied. Fails if one cannot be.
+    /// The folders of the hand-back, each marked if it has to be copied. Fails if one cannot be
+    /// copied, or if the node objects to something that needs `--force`.
     async fn check_folders(
         &self,
         cli: &CliContext<'_>,
@@ -142,6 +144,8 @@ impl HandBack<'_> {
         checked.map_err(|error| CliError::new(Exit::Failed, error.to_string()))?
     }
 
+    /// The users' own folders on `node` that other projects mount directly. A hand-back must not
+    /// replace them.
     async fn paths_of_other_projects(
         &self,
         cli: &CliContext<'_>,
@@ -165,7 +169,8 @@ impl HandBack<'_> {
         let doing = format!("copying folder {}", folder.written);
         let total = folder.bytes;
         let done = Arc::new(AtomicU64::new(0));
-        // After Ctrl-C the counter is gone, which ends the copy.
+        // After Ctrl-C this function returns and drops `done`. The upgrade then fails, which ends
+        // the copy.
         let counter = Arc::downgrade(&done);
         let on_copied = move |bytes: u64| -> io::Result<()> {
             counter.upgrade().ok_or(io::ErrorKind::Interrupted)?.fetch_add(bytes, Ordering::Relaxed);
@@ -191,8 +196,8 @@ impl HandBack<'_> {
             label: Some("hand-back".to_owned()),
             ..JobSubmission::default()
         };
-        let job = self.client.begin_job(self.name, &point).await?.job.unwrap_or_default();
-        until_done(cli, self.name, &job, self.name).await.map(drop)
+        let data_job = self.client.begin_job(self.name, &point).await?.job.unwrap_or_default();
+        until_done(cli, self.name, &data_job, self.name).await.map(drop)
     }
 
     /// Has the node copy the volumes, and shows its progress.
@@ -205,7 +210,8 @@ impl HandBack<'_> {
         Ok(view)
     }
 
-    /// Replaces the folders that are due, and enters the paths of all in the request.
+    /// Replaces the user's folders that lack the project's data, and returns those. Enters the
+    /// paths of all folders in the request, for the node's last step.
     async fn copy_folders(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -222,7 +228,8 @@ impl HandBack<'_> {
         Ok(replaced)
     }
 
-    /// Hands back the data of a project whose containers are gone. `before`: the first check.
+    /// Copies the volumes and folders of a project whose containers are gone to where Compose
+    /// expects them, and returns the result. `before`: the check from before the project's removal.
     async fn carry_out(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -231,6 +238,7 @@ impl HandBack<'_> {
         // Check again: containers may have written their first data when they ended.
         let checked = self.step(HandBackStep::Check).await?;
         self.check_folders(cli, &checked).await?;
+        // `before.node` is this host. Data on another host comes here through a recovery point.
         if checked.items.iter().any(|item| item.node != before.node) {
             self.take_point(cli).await?;
         }
@@ -307,6 +315,8 @@ fn check_same_host(view: &HandBackView, folder: &Path) -> Result<(), CliError> {
         .hint("run the command as root on the host that will run Compose, in a folder outside /tmp"))
 }
 
+/// `longshore hand-back`: removes a project from the fleet, and puts its data where Docker Compose
+/// expects it on this host.
 pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackArgs) -> Result<(), CliError> {
     let format = args.format.format;
     let input = args.source.input(cli.terminal)?;

@@ -49,15 +49,18 @@ pub(super) fn check(variables: &Variables, items: &[HandBackItem]) -> Result<(),
     Ok(())
 }
 
-/// Creates a placeholder container for each service that has anonymous volumes.
+/// Passes the anonymous volumes on to Compose, which only takes them from a container that it
+/// replaces. So each service with such volumes gets a placeholder: a container that mounts them,
+/// and never runs.
 pub(super) fn create(variables: &Variables, project: &str, items: &[HandBackItem]) -> Result<(), CliError> {
     let docker = |verb| command(variables, verb);
     let mut mounts_by_service: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for item in items {
+        // Only anonymous volumes have a `mount`.
         let Some(mount) = &item.mount else { continue };
         let volume = &item.destination;
-        // If `docker` talks to another engine than the node does, that would create an empty
-        // volume.
+        // Fails if `docker` talks to another engine than the node does. There, `docker create`
+        // would make an empty volume of this name.
         run(docker("volume").args(["inspect", volume]), &[])?;
 
         // The value of `--mount` is a line of CSV, in which quotes are doubled.
