@@ -5,7 +5,6 @@
 //!
 //! Must never: remove what the user's folder had.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
@@ -18,6 +17,7 @@ use longshore_model::container::written_path;
 
 use super::detached::{FOLDER_TIMEOUT, UserFolder};
 use super::follow;
+use super::mount_points::is_mount_point;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 
@@ -50,12 +50,9 @@ impl Return {
                 .hint("run the command as root"));
         }
 
-        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-        let is_mount_point =
-            self.local.exists() && device(&self.local) != self.local.parent().and_then(device);
         let has_compose_file =
             checkout.is_some_and(|checkout| Path::new(&checkout.path).starts_with(&self.local));
-        if is_mount_point || has_compose_file {
+        if is_mount_point(&self.local) || has_compose_file {
             let error =
                 self.failed("it is a mount point or contains the compose file, so it cannot be set aside");
             return Err(error.hint("leave out --in-place: the project's copy gets your changes"));

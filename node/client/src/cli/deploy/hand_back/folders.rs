@@ -18,9 +18,9 @@ use longshore_volumes::{
     ASIDE_PREFIX, Kind, RealVolume, SINGLE_FILE, SingleFile, Summary, VolumeFiles, copy_volume,
     is_of_the_disk, written_after,
 };
-use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 
 use super::destinations::Destinations;
+use crate::cli::deploy::mount_points::is_mount_point;
 use crate::cli::error::{CliError, Exit};
 
 /// Most files that a refusal names.
@@ -77,14 +77,6 @@ pub(super) fn without_links(path: &Path) -> PathBuf {
         Some(real)
     };
     path.ancestors().find_map(resolved).unwrap_or_else(|| path.to_owned())
-}
-
-fn is_mount_point(path: &Path) -> bool {
-    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-    // A bind mount can have the device of its parent.
-    let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
-    found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
-        || path.is_dir() && device(path) != path.parent().and_then(device)
 }
 
 /// Opens a folder as a volume, or a file as a volume with only that file.
