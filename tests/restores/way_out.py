@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import signal
 import stat
 import subprocess
@@ -204,6 +205,27 @@ def check_newer_files_are_refused_before_anything_stops(hosts):
 
     type_in(hosts, folder, "hand-back --force")
     same([it.read_text() for it in (mine, *folder.glob("data.before-*/rows"))], ["ab", "mine"])
+
+
+def check_lost_read_only_file_is_fetched_before_anything_stops(hosts):
+    folder = project_with(hosts, "lost", ["rows:/data", "./my site.conf:/site.conf:ro"])
+    settings = write(hosts, "lost/my site.conf", "listen 80")
+    type_in(hosts, folder, "up")
+    settings.unlink()
+
+    says(type_in(hosts, folder, "hand-back --force --dry-run"), "warning: ", "my site.conf is missing")
+    refusal = type_in(hosts, folder, "hand-back", 1)
+    says(refusal, "my site.conf is missing, and app mounts it", "--force")
+    [fetch] = re.findall(r"`longshore (cp .*)`", refusal)
+    hosts.run(*command_in(hosts, ""), *shlex.split(fetch))
+
+    type_in(hosts, folder, "hand-back")
+    compose(hosts, folder, "up", "--detach")
+    same(in_compose(hosts, folder, "cat /site.conf"), "listen 80")
+    compose(hosts, folder, "down")
+
+    (folder / "compose.yaml").unlink()
+    says(type_in(hosts, folder, "hand-back", 2), "run the command in the project's folder")
 
 
 def check_project_folder_and_mount_point_get_their_files_and_a_full_disk_is_refused(hosts):

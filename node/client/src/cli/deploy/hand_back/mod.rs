@@ -6,6 +6,7 @@
 mod destinations;
 mod folders;
 mod placeholders;
+mod sent_files;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -320,7 +321,11 @@ fn check_same_host(view: &HandBackView, folder: &Path) -> Result<(), CliError> {
 pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackArgs) -> Result<(), CliError> {
     let format = args.format.format;
     let input = args.source.input(cli.terminal)?;
-    let (name, folder) = project_source::locate(&input)?;
+    let (name, folder) = project_source::locate(&input).map_err(|error| {
+        error.hint(
+            "run the command in the project's folder: Compose needs that file, and the fleet has no copy",
+        )
+    })?;
     let known = cli.client.inspect_project(&name).await?;
     if args.source.project.is_none() {
         let hint = format!("if this folder is for that project, run `longshore hand-back -p {name}`");
@@ -331,7 +336,7 @@ pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackAr
         folder: &folder,
         request: first_request(&folder, &args),
         client: cli.client.clone().with_reply_timeout(FOLDER_TIMEOUT),
-        destinations: Destinations::new(input, &folder, &args.allow),
+        destinations: Destinations::new(input.clone(), &folder, &args.allow),
         last_progress: None,
     };
 
@@ -342,9 +347,12 @@ pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackAr
             .show(format, &view, |view, _| format!("{name} was handed back on {} already\n", view.node));
     }
     check_same_host(&view, &folder)?;
-    use_host_paths(&command.check_folders(cli, &view).await?, &mut view);
+    let folders = command.check_folders(cli, &view).await?;
+    use_host_paths(&folders, &mut view);
     placeholders::check(&cli.terminal.variables, &view.items)?;
-    view.left_behind.extend(cache_warnings(&known));
+    let mut warnings = cache_warnings(&known);
+    warnings.extend(sent_files::check(&input, &known, &folders, args.force)?);
+    view.left_behind.extend(warnings.clone());
 
     let plan = listed(&view, "to be handed back");
     if args.dry_run {
@@ -361,7 +369,7 @@ pub(in crate::cli) async fn hand_back(cli: &mut CliContext<'_>, args: HandBackAr
     if find(&cli.client, &name).await?.is_some() {
         let hint = format!("{name} is down, and has all its data; repeat the command, or run `longshore up`");
         view = Box::pin(command.carry_out(cli, &view)).await.map_err(|error| error.or_hint(hint))?;
-        view.left_behind.extend(cache_warnings(&known));
+        view.left_behind.extend(warnings);
     }
 
     view.is_handed_back = true;
