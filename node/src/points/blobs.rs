@@ -78,6 +78,7 @@ impl Saver<'_, '_> {
         name: String,
         open: impl Future<Output = Option<BlobReader>>,
     ) -> Result<bool, Failure> {
+        // `keep_blob` takes the blob over from the previous point, and returns whether it could.
         let is_in_point = self.saved.contains(&name) || self.reading.scanner()?.keep_blob(&name);
         if is_in_point {
             self.saved.insert(name);

@@ -97,11 +97,12 @@ impl<'a> Found<'a> {
         // Of several hard links, only the first has the content.
         let entry = self.entry.same_as.as_ref().and_then(|first| self.tree.find(first)).unwrap_or(self.entry);
         let place = self.place();
+        // Only a symbolic link has a `target`.
         match (entry.stat.kind, view(&self.volume, entry).target) {
             (Kind::File, _) => Ok(Readable::File(entry)),
             (Kind::Folder, _) => {
                 // The tar's top folder gets the last real name in the path, or in the volume's
-                // name.
+                // name. A project's folder has its path as that name, such as `../data` or `~`.
                 let whole = format!("{}/{}", self.volume, String::from_utf8_lossy(&entry.path));
                 let top = whole.rsplit('/').find(|part| !["", ".", "..", "~"].contains(part));
                 let tree = self.tree.subtree(&entry.path).unwrap_or_default();

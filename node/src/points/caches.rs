@@ -28,6 +28,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 const LACK_PREFIX: &str = "the cache ";
 /// After this many failed attempts, a point goes on without the caches that it cannot read.
 const FAILURES_BEFORE_OMISSION: u32 = 2;
+/// The total of an activity whose progress is not counted in bytes.
+const NO_BYTE_COUNT: u64 = 0;
 
 /// A cache on its way into a point.
 pub(super) struct SavedCache {
@@ -81,8 +83,10 @@ impl Attempt {
         self.fetch_caches(caches).await
     }
 
-    /// Lets all caches set keys aside at the same time. `request` gets a new id for each. The
-    /// `dump` of each result is still empty, or has the error.
+    /// Lets all caches set keys aside at the same time. `request` makes the request for a cache
+    /// from a new id, which names the frozen keys. Downloads nothing: each result's `dump` is an
+    /// empty blob for [`Self::fetch_caches`] to fill, or the error if the cache has not frozen its
+    /// keys.
     async fn freeze_with(
         &self,
         namespaces: &[String],
@@ -106,7 +110,7 @@ impl Attempt {
             if cache.dump.is_err() {
                 continue;
             }
-            self.progress.begin(format!("reading the cache {}", cache.namespace), 0);
+            self.progress.begin(format!("reading the cache {}", cache.namespace), NO_BYTE_COUNT);
             let request = WholeRequest::Dump(cache.id);
             let answer = self.points.wholes.ask(&cache.namespace, request, TRANSFER_TIMEOUT).await;
             cache.dump = answer.map(|mut blobs| blobs.pop().unwrap_or_default());
@@ -154,19 +158,21 @@ impl Attempt {
     /// nothing.
     pub(super) async fn switch_caches(&self) -> Result<(), Failure> {
         let session = &self.info.session;
-        // The same in every attempt, so that the step can be repeated.
+        // `lot` is a hash. It is the same in every attempt, so that the step can be repeated.
         let job_hash = lot(&[self.job.id.to_string().as_bytes(), &self.job.began.0.to_le_bytes()]);
+        // A *switch* is a job's replacement of the session's runs and volumes.
         let switch = u64::from(session.switches);
 
         match self.job.task {
             Task::Restore | Task::Copy => {
-                self.progress.begin("restoring the caches", 0);
+                self.progress.begin("restoring the caches", NO_BYTE_COUNT);
                 self.points.restore_caches(&session.name, self.source_point()?, job_hash, switch).await
             }
             Task::Undo => {
-                // A cache has only the keys that the switch before this one has replaced. If the
-                // undo reverts that switch, the count has risen twice since `chosen.switch`: for
-                // that switch, and for the undo.
+                // `chosen` names the replaced volumes that the undo brings back. A cache has only
+                // the keys that the switch before this one has replaced. If the undo reverts that
+                // switch, the count has risen twice since `chosen.switch`: for that switch, and for
+                // the undo.
                 let chosen = session.generations.chosen;
                 let undoes_an_older_switch =
                     chosen.is_some_and(|chosen| chosen.switch + 2 != session.switches);
@@ -222,14 +228,18 @@ impl Points {
     ) -> Result<(), Failure> {
         for namespace in self.caches_of(name).await? {
             let source = self.source(point).await?;
+            // A point has its caches as files of a hidden volume. This is that volume's file list.
             let tree = source.hidden_tree().await?;
 
-            // In a copy of a project, the namespaces have other names than in the point.
-            let service = &namespace[cache_name(name.as_str(), "").len()..];
+            // A namespace is `PROJECT.SERVICE`, so a copy of a project has other namespaces than
+            // the point.
+            let project_prefix_len = cache_name(name.as_str(), "").len();
+            let service = &namespace[project_prefix_len..];
             let original = cache_name(Payload::of(&source.root)?.session.as_str(), service);
             let Some(entry) = tree.find(file_of(&original).as_bytes()) else { continue };
 
             let mut dump = Vec::with_capacity(entry.stat.size as usize);
+            // Reads the file in batches of `CHUNKS` parts.
             for parts in Vec::from_iter(longshore_volumes::archive::contents(entry)).chunks(CHUNKS) {
                 dump.extend_from_slice(&source.read_parts(parts.to_vec()).await?);
             }

@@ -114,6 +114,7 @@ pub(crate) enum Call {
 impl Message for Call {
     const KIND: Kind = Kind::Points;
 
+    /// Fails if a list or a size in the call is over its limit.
     fn check(&self) -> Result<(), String> {
         match self {
             Self::Read { ranges, .. } => {

@@ -81,7 +81,7 @@ struct Capture<'a> {
     /// A sentence for each `tar` hook that leaves out files.
     omissions: Vec<String>,
     /// When its first `tar` hook began, by the wall clock.
-    dumped_ms: Option<u64>,
+    first_tar_began_ms: Option<u64>,
 }
 
 /// The moment that a point shows.
@@ -96,7 +96,8 @@ struct Moment {
 
 impl Attempt {
     /// Takes a recovery point: one that a user or a schedule has asked for, or that of a move. If
-    /// the pause would exceed its limit, the report has an error and a draft instead.
+    /// the pause would exceed its limit, the report instead has an error and a draft: an
+    /// inconsistent point whose packs the next attempt can share.
     pub(super) async fn capture(&self) -> Result<Report, Failure> {
         // Fails on a node without an engine, before any other node is asked.
         self.points.volume_host()?;
@@ -116,7 +117,7 @@ impl Attempt {
         } else if consistency == Consistency::Stop {
             capture.with_a_stop().await?
         } else if !Box::pin(capture.take_tars()).await? {
-            // The `tar` hooks have run, and no file is left to read from the disk.
+            // `take_tars` has run the `tar` hooks, and found no file left to read from the disk.
             capture.with_only_tars().await?
         } else {
             let method = if consistency == Consistency::Clone { InPause::Clone } else { InPause::Read };
@@ -126,11 +127,12 @@ impl Attempt {
             capture.while_paused(method).await?
         };
         // A hook's tar may lack all that was written while it ran.
-        moment.unix_ms = capture.dumped_ms.unwrap_or(moment.unix_ms);
+        moment.unix_ms = capture.first_tar_began_ms.unwrap_or(moment.unix_ms);
 
         let scope = self.scope(reason);
         let point = Point { label, ..Box::pin(capture.finish(&moment, reason, scope)).await? };
         if matches!(self.job.task, Task::Point { .. }) && self.points.router.knows(FormatLevel::V0_16) {
+            // The nodes that store the point add it to their catalogs.
             self.announce(&point).await?;
         }
         Ok(Report::Captured(Box::new(point)))
@@ -139,7 +141,8 @@ impl Attempt {
     /// Opens the volumes of `info`, and chooses the holders: the nodes that will store the point.
     async fn begin_capture(&self, info: &SessionInfo) -> Result<Capture<'_>, Failure> {
         let volumes = info.volumes();
-        // Fails if a volume has vanished. That check needs the engine, which a handover lacks.
+        // Fails if a volume has vanished. That check needs the engine, so it is skipped for a
+        // handover: the last point of a host that has lost its engine.
         if !self.is_handover() {
             let names: Vec<&str> = volumes.iter().map(String::as_str).collect();
             self.points.lifecycle.hosting.check_gone(&names).await?;
@@ -147,7 +150,7 @@ impl Attempt {
 
         let mut capture = Capture::new(self, info, volumes).await?;
         if self.is_default_backup() {
-            Box::pin(capture.keep_within_budget()).await?;
+            Box::pin(capture.drop_holders_over_budget()).await?;
         }
         Ok(capture)
     }
@@ -156,9 +159,12 @@ impl Attempt {
     /// the fleet, the image store has them.
     fn scope(&self, reason: PointReason) -> Scope {
         if self.job.task == Task::Move {
+            // The application is down during a move, so save only the files and images that the
+            // previous point has already.
             return Scope::OnlyFromPrevious;
         }
         if self.is_handover() {
+            // This host has lost its engine, and so cannot read images.
             return Scope::Files;
         }
         // A point without data saves the definition of a project.
@@ -212,6 +218,7 @@ impl Attempt {
             moment.paused = capture.while_paused(InPause::Read).await?.paused;
         }
         moment.caches = self.replaced_caches().await;
+        // As an import, this point of old data never counts as the session's newest.
         Box::pin(capture.finish(&moment, PointReason::Import, Scope::Files)).await
     }
 }
@@ -266,7 +273,8 @@ impl<'a> Capture<'a> {
         }
 
         let keys = points.keys()?;
-        // Share the packs of a move's draft, or else of the job's `source`, an earlier point.
+        // The base is the point whose packs are shared: the job's draft, or else its `source`, an
+        // earlier point. After repeated failures there is none, as its packs may be the cause.
         let mut base = None;
         let mut base_contents = None;
         if job.failures < FAILURES_BEFORE_FULL_POINT
@@ -295,7 +303,7 @@ impl<'a> Capture<'a> {
             base,
             bytes_per_s: None,
             omissions: Vec::new(),
-            dumped_ms: None,
+            first_tar_began_ms: None,
             project,
             caches: attempt.caches().await?,
         })
@@ -319,7 +327,8 @@ impl<'a> Capture<'a> {
         }
     }
 
-    async fn keep_within_budget(&mut self) -> Result<(), Failure> {
+    /// Leaves out the nodes on which this point would exceed the disk budget for default backups.
+    async fn drop_holders_over_budget(&mut self) -> Result<(), Failure> {
         let bytes = self.reading.scan(AHEAD, |scanner| scanner.total_bytes()).await?;
         self.reading.uploader.keep_within_budget(bytes, self.base).await
     }
@@ -336,10 +345,11 @@ impl<'a> Capture<'a> {
             }
         }
 
-        let has_run_a_hook = self.dumped_ms.is_some();
+        let has_run_a_hook = self.first_tar_began_ms.is_some();
         if !has_run_a_hook {
             return Ok(!self.volumes.is_empty());
         }
+        // `AHEAD` only limits the packs that may still be uploading when `scan` returns.
         self.reading.scan(AHEAD, |scanner| scanner.has_files_outside_tars()).await
     }
 
@@ -357,6 +367,7 @@ impl<'a> Capture<'a> {
             return Err(failed(Failure::lasting(format!("{} is in no volume with data", hook.path))));
         };
 
+        // The hook runs in the run's first container.
         let container_name = run.spec.container_name(run.run, 0);
         let users = attempt.points.volume_host()?.users(&[volume.to_owned()]).await?;
         let running =
@@ -368,7 +379,7 @@ impl<'a> Capture<'a> {
         if folder.is_empty() {
             self.volumes.retain(|other| other != volume);
         }
-        self.dumped_ms.get_or_insert_with(Runtime::unix_time_ms);
+        self.first_tar_began_ms.get_or_insert_with(Runtime::unix_time_ms);
 
         let engine = &**attempt.points.engine()?;
         let given_name = attempt.info.session.given_name(volume).to_owned();
@@ -456,13 +467,14 @@ impl<'a> Capture<'a> {
         self.while_stopped().await
     }
 
-    /// Reads what can be read before a pause. Returns an error for the user if the rest would not
+    /// Reads what can be read before a pause. Returns a message for the user if the rest would not
     /// fit into the pause. `None`: go on and pause.
     async fn prepare_pause(&mut self, method: InPause) -> Result<Option<String>, Failure> {
         // A host that cannot clone, or cannot pause, fails before anything is read.
         if method == InPause::Clone {
             self.reading.scan(AHEAD, |scanner| scanner.can_clone()).await?;
         }
+        // With no containers, this only tests whether the host can pause.
         drop(self.attempt.points.volume_host()?.pause(&[], self.pause_max()).await?);
 
         if method == InPause::Clone {
@@ -508,6 +520,7 @@ impl<'a> Capture<'a> {
         }
 
         let moment = Moment::now(attempt.info.clone());
+        // A draft serves only for its packs, so it gets no new files or images of the application.
         let draft =
             Box::new(Box::pin(self.finish(&moment, PointReason::Manual, Scope::OnlyFromPrevious)).await?);
         Ok(Report::GaveUp { error: failure.at(&points.name(points.core.me)).text, draft })
@@ -520,7 +533,7 @@ impl<'a> Capture<'a> {
     }
 
     /// Fails if other processes write than those that were there `before`.
-    async fn check_writers(&self, before: &[VolumeUser]) -> Result<(), Failure> {
+    async fn check_no_new_writers(&self, before: &[VolumeUser]) -> Result<(), Failure> {
         let is_new = |user: &VolumeUser| !before.iter().any(|old| (&old.id, old.pid) == (&user.id, user.pid));
         match self.writers().await?.into_iter().find(is_new) {
             Some(user) => {
@@ -540,7 +553,8 @@ impl<'a> Capture<'a> {
         let began = Instant::now();
 
         // The state and the caches are read meanwhile, so that they show the same moment as the
-        // volumes.
+        // volumes. `freeze` makes each cache set its keys aside, and `fetch_caches` downloads them.
+        // `mapped` lists the memory-mapped files, whose times may not show a write.
         let changes = self.read_in_pause(method, Round::AtRest { mapped: pause.mapped() }, began);
         let state = async {
             let late = Failure::transient("the session's group did not answer during the pause");
@@ -555,7 +569,7 @@ impl<'a> Capture<'a> {
         if !stayed_paused {
             return Err(Failure::transient("the containers went on before their changes were read"));
         }
-        self.check_writers(&writers).await?;
+        self.check_no_new_writers(&writers).await?;
 
         let caches = attempt.fetch_caches(frozen).await;
         // This reads the clones, if there are any.
@@ -572,7 +586,8 @@ impl<'a> Capture<'a> {
 
         let is_in_time = match method {
             InPause::Clone => {
-                // The pause must not wait for packs that are under way.
+                // `detach` clones the large files, and reads the rest. `usize::MAX` allows any
+                // number of packs to be uploading, so that the pause does not wait for the network.
                 self.reading.scan(usize::MAX, Scanner::detach).await?;
                 began.elapsed() <= limit
             }
@@ -585,7 +600,8 @@ impl<'a> Capture<'a> {
         Ok(())
     }
 
-    /// For a project after `down`. The point gets its records from before that.
+    /// Reads the volumes of a project that `down` has removed. The point gets the records of the
+    /// project and its session from `before` the removal.
     async fn while_down(&mut self, before: &BeforeRemoval) -> Result<Moment, Failure> {
         self.project = Some(before.project.clone());
         self.caches = namespaces_of(&before.project);
@@ -610,17 +626,20 @@ impl<'a> Capture<'a> {
 
         // Containers that a user has paused can still be there.
         let paused_writers = self.writers().await?;
+        // `AtRest`: nothing writes during this round. Stopped containers map no files into memory.
         self.begin(Round::AtRest { mapped: BTreeSet::new() }).await?;
         self.reading.read(Pace { hurries: true, deadline: None }).await?;
         let info = attempt.reread_with_values().await?;
+        // Each cache sets its present keys aside, for `fetch_caches` to download.
         let frozen = attempt.freeze(&self.caches).await;
-        self.check_writers(&paused_writers).await?;
+        self.check_no_new_writers(&paused_writers).await?;
 
         // Containers write while they stop, so the point's time is now and not `began`. After a
-        // move, files that are newer than the point count as the user's.
+        // move, files that are newer than the point are taken for changes that the user made.
         let unix_ms = Runtime::unix_time_ms();
         if is_move {
             let caches = attempt.fetch_caches(frozen).await;
+            // The containers stay stopped for as long as the moment holds `stopped`.
             return Ok(Moment { unix_ms, caches, _stopped: Some(stopped), ..Moment::of(info, began) });
         }
 
@@ -662,7 +681,8 @@ impl<'a> Capture<'a> {
 
         let new_bytes = uploader.sent_bytes + attempt.job.draft.as_ref().map_or(0, |draft| draft.new_bytes);
         let holders = attempt.complete_holders(uploader, root.packs.values().copied(), root_info).await?;
-        // An import does not show the present volumes, so it says nothing about lost data.
+        // Record shrunken volumes, and files that `tar` hooks left out. A point with the reason
+        // `Import` does not show the present volumes, so it says nothing about lost data.
         if reason != PointReason::Import {
             Box::pin(attempt.points.note_losses(&info.session, &root, &self.omissions)).await?;
         }
@@ -685,8 +705,9 @@ impl<'a> Capture<'a> {
         })
     }
 
-    /// Adds what a fleet needs that has lost the application: its records, files, images and
-    /// caches. The `reason` of a deploy's point gets the revision that is actually saved.
+    /// Adds what is needed to rebuild the application from the point alone: its records, files,
+    /// images and caches. The `reason` of a deploy's point gets the revision that is actually
+    /// saved.
     async fn save_application(
         &mut self,
         moment: &Moment,
@@ -695,18 +716,19 @@ impl<'a> Capture<'a> {
         scope: Scope,
     ) -> Result<SavedApplication, Failure> {
         let attempt = self.attempt;
-        let entry = attempt.entry(&moment.info, self.project.take()).await?;
-        if let (PointReason::Deploy(revision), Some(project)) = (&mut *reason, &entry.project) {
+        let records = attempt.entry(&moment.info, self.project.take()).await?;
+        if let (PointReason::Deploy(revision), Some(project)) = (&mut *reason, &records.project) {
             // The next deploy may have begun. Its records are then of no complete revision, so use
             // 0.
             *revision = if project.phase.is_rolling() { 0 } else { project.revision };
         }
 
-        let mut application = attempt.points.save_blobs(&mut self.reading, entry, runs, scope).await?;
+        let mut application = attempt.points.save_blobs(&mut self.reading, records, runs, scope).await?;
         let has_all_blobs = application.lacks.is_empty();
         // Whether the point has the images that a copy in a backup target needs.
         let has_images = match scope {
             Scope::Files => false,
+            // Only blobs (files and images) of the previous point were taken over.
             Scope::OnlyFromPrevious => has_all_blobs,
             // A point with data must go to the target even if an image is missing. The point of a
             // deploy is taken again instead.

@@ -50,14 +50,18 @@ impl Points {
     /// period is over. Returns how many it has deleted.
     async fn survey(self: &Arc<Self>, memory: &mut Memory) -> Result<usize, Failure> {
         let store = Arc::clone(&self.store);
+        // Taken before the groups are asked, since their answers may not cover later packs.
         let as_of = self.store.now();
         if blocking(move || store.is_empty()).await? {
             return Ok(0);
         }
 
+        // The number of times that the fleet was recovered, and whether this node has since offered
+        // the groups all points in its own catalog.
         let recoveries = self.generation();
         let has_offered = self.has_offered(recoveries).await;
-        let sessions = self.router.all_sessions(Some(self.core.me)).await;
+        let concerning_me = Some(self.core.me);
+        let sessions = self.router.all_sessions(concerning_me).await;
         // Planted bug: the node ignores the groups' answers, and deletes packs that points need.
         longshore_core::mutant!("collect-without-asking" => {
             let store = Arc::clone(&self.store);

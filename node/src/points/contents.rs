@@ -53,7 +53,8 @@ impl Contents {
 
     /// Renames and isolates everything, so that it can run beside the original.
     fn make_copy(&mut self, copier: Copier<'_>) {
-        // In a test, a container that needs its host may fail although the point is good.
+        // In a test, a container that needs its host may fail although the point is good. With this
+        // excuse, its failure makes the test inconclusive instead of failed.
         for SavedRun { plan, .. } in &self.runs {
             if copier.is_test && reaches_its_host(&plan.spec.container) {
                 self.excuses.insert(copier.container_name(plan.name()), Excuse::Inconclusive);
@@ -105,6 +106,7 @@ impl Contents {
     fn give_to(&mut self, present: SavedProject, copier: Copier<'_>) -> Result<(), Failure> {
         let original = self.project.take().unwrap_or_default();
         let in_point = Vec::from_iter(self.volumes.keys().cloned());
+        // Matches the point's volumes to those of `present`. Fails if the data does not fit.
         let refresh = copier.refresh(&original, &in_point, present);
         let refresh =
             refresh.map_err(|why| Failure::lasting(format!("{why}; choose a new name for the copy")))?;
@@ -126,6 +128,7 @@ impl Points {
         name: &SessionId,
     ) -> Result<Contents, Failure> {
         let Payload { session: original, runs, .. } = Payload::of(root)?;
+        // Each volume keeps its name, unless `give_to` or `make_copy` changes it below.
         let volumes =
             root.data_volumes().iter().map(|volume| (volume.name.clone(), volume.name.clone())).collect();
         let mut contents = Contents { runs, volumes, ..Contents::default() };
@@ -137,6 +140,8 @@ impl Points {
         if self.router.knows(FormatLevel::V0_26) {
             contents.project = project_in(root)?;
         }
+        // Marks all changes of secrets so far as handled, so that no automatic deploy replaces the
+        // point's values: a restored database knows only its old password.
         let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
         if let Some(project) = &mut contents.project {
             project.secrets_revision = secrets_revision;
@@ -182,6 +187,7 @@ impl Points {
         let stays_stopped = |service| {
             format!("the start of {service}, which could act on its host; it is stopped until you `start` it")
         };
+        // `discards` are the losses that the user must agree to. `remarks` need no agreement.
         let mut preview = Preview {
             runs: contents.plans(),
             project: None,

@@ -57,7 +57,7 @@ impl Points {
         now: LogTime,
     ) -> Option<SessionChange> {
         if !self.has_default_backups() {
-            // The schedule stays if automatic failover or a warm standby needs it.
+            // Turns the default schedule off, unless automatic failover or a warm standby needs it.
             return session.has_only_default().then_some(SessionChange::FollowDefault { is_on: false });
         }
 
@@ -83,7 +83,9 @@ impl Points {
 
     /// Whether any other member could take a session with its data, once it is up and has room.
     pub(crate) fn could_leave(&self, info: &SessionInfo, project: Option<&Project>) -> bool {
+        // All members, as if each responded.
         let fleet = self.fleet_at_its_best();
+        // `None` if no run has volumes, or if such runs are on several hosts.
         let home = info.home().ok().flatten();
         let others = Vec::from_iter(fleet.iter().map(|host| host.node).filter(|node| Some(*node) != home));
         let runs = Vec::from_iter(info.runs.iter().map(RunPlan::of));
@@ -120,8 +122,9 @@ impl Points {
     /// Reports a session if some of its data is on one host only. `None`: all of its data has a
     /// second copy or needs none, or its host does not respond.
     fn one_copy(&self, name: &SessionId, state: &PartitionState) -> Option<OneCopy> {
-        let unrecorded = Session::named(name.clone());
-        let session = state.sessions().get(name).unwrap_or(&unrecorded);
+        // A session may have no record of its own. It then has the default settings.
+        let default_session = Session::named(name.clone());
+        let session = state.sessions().get(name).unwrap_or(&default_session);
         let project = state.projects().get(name).filter(|project| !project.services.is_empty());
         let runs = Vec::from_iter(state.operations().stateful(name));
 
@@ -136,7 +139,7 @@ impl Points {
         let is_saved = |home| session.has_copy_beside(home, |node| self.is_member(node));
         let lacks_points = !runs.is_empty() && !common_home(&runs).is_some_and(is_saved);
 
-        // What a new fleet would lack after a restore is in no point.
+        // To find the data that no point has, ask what a restore in a new fleet would lack.
         let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
         let lacks = comeback(Subject { session, project, runs: &plans }, Destination::NewFleet).lacks;
         let has_data_outside_points = lacks.iter().any(|lack| {
@@ -148,6 +151,7 @@ impl Points {
         if !lacks_points && !has_data_outside_points {
             return None;
         }
+        // `is_chosen`: having one copy only is the user's choice.
         Some(OneCopy { session: name.to_string(), is_chosen: session.has_declined_backups() })
     }
 }

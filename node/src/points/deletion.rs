@@ -52,6 +52,7 @@ impl Deletion {
             return None;
         }
 
+        // No label names the project. The message prefers the owner in Compose's own label.
         match owners.last() {
             Some(other) => Some(format!("it was created for {other}")),
             // Without labels, only a name that nobody else would choose shows the owner.

@@ -83,8 +83,8 @@ impl FailoverView for NodeFailoverView<'_> {
 }
 
 impl Attempt {
-    /// Checks `--max-loss` again just before the switch. The home may have confirmed its lease once
-    /// more since the job began, and have written for longer than expected.
+    /// Checks `--max-loss` again just before the switch. The old host, `home`, may have extended
+    /// its lease since the job began, so its containers may have written for longer than expected.
     fn check_loss(&self, info: SessionInfo, home: NodeId) -> Result<(), Failure> {
         let SessionInfo { session, now, .. } = info;
         let Some(failover) = &session.failover else { return Ok(()) };
@@ -135,7 +135,8 @@ impl Attempt {
                         return Ok(Report::Done);
                     }
                     Some(rest) => pause = pause.min(rest),
-                    // There is no time to count down yet, so look again after the usual pause.
+                    // The end of this epoch is not known yet, or the session has another epoch by
+                    // now. Look again after the usual pause.
                     None => {}
                 }
             }

@@ -16,6 +16,8 @@ impl Points {
     /// Reports or clears each fault that a session can have. Call it every second.
     pub(super) fn note_faults(&self, session: &Session, state: &PartitionState, now: LogTime) {
         let runs = Vec::from_iter(state.operations().stateful(&session.name));
+        // Automatic failover needs the host to run the session under a lease. A host that should do
+        // so and does not is *unguarded*. A *gap* is a warning, and `None` clears the fault.
         let unguarded = self.unguarded_home(session, &runs, now).map(|home| self.guard_gap(session, home));
         self.note_gap(FaultKind::Unguarded, session, unguarded);
 
@@ -24,12 +26,12 @@ impl Points {
             state.projects().get(&session.name).is_some_and(|project| !project.services.is_empty());
         if is_deployed || !runs.is_empty() {
             self.note_gap(FaultKind::PointLacksCache, session, missing_cache_gap(session));
-            self.note_copy(session, is_deployed);
+            self.note_offsite_copy_faults(session, is_deployed);
         }
     }
 
     /// Reports or clears the faults of the session's copy in its backup target.
-    fn note_copy(&self, session: &Session, is_project: bool) {
+    fn note_offsite_copy_faults(&self, session: &Session, is_project: bool) {
         let target = self.target_of(session, is_project);
         let copy = target.and_then(|(name, record)| session.backup.copy_in(&name, record.writer));
 

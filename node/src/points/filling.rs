@@ -37,6 +37,7 @@ pub(super) async fn fill_volume(
     let VolumeFill { name, files, former, present, wanted } = fill;
     progress.begin(format!("creating the files of {name}"), 0);
     let keys = source.keys.clone();
+    // `present` is what the volume has so far. Only its differences from `wanted` are written.
     let filler = Arc::new(blocking(move || Filler::new(keys, files, &present, wanted)).await?);
     let batches = filler.batches();
     let total_bytes = batches.iter().map(|batch| bytes_of(batch)).sum();
@@ -48,7 +49,8 @@ pub(super) async fn fill_volume(
         let bytes = bytes_of(&batch);
         async move {
             if let Some(former) = former {
-                // Only the pieces that the former volume lacks stay in the batch.
+                // `former` is another local volume with similar data. Copy what it has, so that
+                // only the pieces that it lacks stay in the batch and are read from `source`.
                 let filler = Arc::clone(&filler);
                 batch = blocking(move || filler.copy_from(&*former, &batch)).await?;
             }

@@ -397,6 +397,7 @@ impl Points {
         let Examined { runs, home, now, .. } = *examined;
         // `None`: the host runs the session without a lease, and a failover needs one.
         let armed_epoch = session.epoch_at(home);
+        // The view needs no project, since no target host is chosen here.
         let point_to_restore = session.failover_point_from(&self.failover_view(None), runs, home, now);
 
         let why = match (armed_epoch, point_to_restore) {
@@ -452,6 +453,7 @@ impl Points {
         let mut gaps = Vec::new();
         for (name, runs) in &runs_by_session {
             if let Some(gap) = self.gap(name, state.sessions().get(name), runs, now) {
+                // If the gap advises a failover that would be refused, it also gets the reason.
                 gaps.push(self.with_obstacles(gap, state, runs));
             }
         }
@@ -462,6 +464,7 @@ impl Points {
 
         for session in state.sessions().all() {
             let is_project = state.projects().get(&session.name).is_some();
+            // Data that the newest point lacks, such as a cache.
             gaps.extend(lacking_data(session));
             gaps.extend(self.offsite_gap(session, is_project, now));
         }

@@ -35,9 +35,9 @@ impl Attempt {
         Ok(info)
     }
 
-    /// The session's runs (containers), for a point that cannot ask the engine for their exact
-    /// images. Each gets the image that the `earlier` point has recorded, if name and image
-    /// reference are the same.
+    /// The session's runs (containers), for a point whose host has lost its engine, and so cannot
+    /// look up their exact images. Each gets the image that the `earlier` point has recorded, if
+    /// name and image reference are the same. Of the other runs, only the image's name is saved.
     pub(super) async fn runs_as_in(
         &self,
         earlier: Option<&Point>,

@@ -71,7 +71,7 @@ pub(super) struct Uploader {
 
 impl Points {
     /// The nodes that could hold a session's points, the best first. [`rank_holders`] has the
-    /// rules.
+    /// rules. `home`: the host with the session's volumes. `preferred`: nodes that rank first.
     pub(super) fn holder_candidates(
         &self,
         session: &SessionId,
@@ -79,7 +79,8 @@ impl Points {
         preferred: &[NodeId],
     ) -> Vec<NodeId> {
         self.core.group.with_state(|state| {
-            // A point must not stay on its home alone because the only other host is slow.
+            // In a fleet of one or two, a node that is suspected to be down is tried too. Otherwise
+            // a point would stay on its home alone because the only other host is slow.
             let tries_suspects = state.membership.members().count() <= HOLDERS;
             let is_up = |node| match self.core.peer_state(node) {
                 PeerState::Alive => true,
@@ -121,7 +122,8 @@ impl Points {
     /// Asks nodes that stay in the fleet to copy the points that only `leaver` has. Does not wait
     /// for the copies.
     pub(crate) async fn hand_over(self: &Arc<Self>, leaver: NodeId) -> Result<(), Failure> {
-        for info in self.router.all_sessions(Some(leaver)).await? {
+        let concerning = Some(leaver);
+        for info in self.router.all_sessions(concerning).await? {
             let name = &info.session.name;
             for (heir, points) in self.heirs(&info.session, leaver) {
                 let new = points.iter().filter(|point| point.holder(heir).is_none());
@@ -130,16 +132,19 @@ impl Points {
                     let change = PointChange::Recruit(heir);
                     self.change(name, SessionChange::Points { points, change }).await?;
                 }
+                // This tells the heir to check and copy the session's points.
                 self.remind(heir, name, Duty::Keep);
             }
         }
         Ok(())
     }
 
-    /// The points that only `leaver` has, by the node that should copy them: one that has begun to,
-    /// or else the best candidate. The session's own host comes last, but is better than none.
+    /// The points that only `leaver` has, by their *heir*, the node that should copy them. That is
+    /// a node that is copying the point already, or else the best candidate. The session's own host
+    /// comes last, but is better than none. Nodes that do not stay in the fleet count for nothing.
     fn heirs<'a>(&self, session: &'a Session, leaver: NodeId) -> BTreeMap<NodeId, Vec<&'a Point>> {
-        let mut candidates = self.holder_candidates(&session.name, session.home, &[]);
+        let preferred: &[NodeId] = &[];
+        let mut candidates = self.holder_candidates(&session.name, session.home, preferred);
         candidates.extend(session.home);
 
         let mut heirs = BTreeMap::<_, Vec<_>>::new();
@@ -154,7 +159,8 @@ impl Points {
 }
 
 impl Uploader {
-    /// Fails if no candidate has room. `sources`: nodes with packs of an earlier point.
+    /// An uploader whose holders are the first `candidates` with free space. Fails if none has any.
+    /// `sources`: nodes from which the holders can copy packs, such as those of an earlier point.
     pub(super) async fn new(
         points: &Arc<Points>,
         job: JobId,
@@ -184,6 +190,8 @@ impl Uploader {
 
     /// Leaves out the nodes on which a default backup of `bytes` would exceed its budget. Call it
     /// before anything is sent. `base`: the point whose packs the new one shares.
+    ///
+    /// A *default backup* is a point on the schedule that the fleet has set, and no user.
     pub(super) async fn keep_within_budget(
         &mut self,
         bytes: u64,
@@ -193,11 +201,11 @@ impl Uploader {
         let mut largest_too_small: Option<Budget> = None;
         for node in self.holders.iter().chain(&self.candidates).copied() {
             let Ok(room) = self.points.room_at(node).await else { continue };
-            // If the other nodes are too small, this node's own disk is no way out: that would
-            // fill, and protect nothing.
-            let is_last_resort =
+            // Skip this node's own disk if the nodes before it were all too small: the backup would
+            // fill the disk, and protect nothing.
+            let would_fall_back_on_own_disk =
                 node == self.points.core.me && fitting.is_empty() && largest_too_small.is_some();
-            if is_last_resort {
+            if would_fall_back_on_own_disk {
                 continue;
             }
 
@@ -225,6 +233,7 @@ impl Uploader {
             )));
         }
 
+        // Choose the holders again, from the nodes that fit.
         self.candidates = fitting;
         self.holders.clear();
         self.choose_holders().await
@@ -343,13 +352,14 @@ impl Uploader {
         // Planted bug: a holder counts as complete although it may lack packs.
         longshore_core::mutant!("commit-before-holders-have-it" => return Ok(()));
         if self.rereads {
-            // A pack that fails this check counts as missing below.
+            // The node reads the packs that it has already. A damaged one counts as missing below.
             for pack in packs {
                 self.points.check_at(node, *pack).await?;
             }
         }
         let mut missing: Vec<PackInfo> = Vec::new();
         for some in packs.chunks(PACKS_MAX) {
+            // Given the job, the node keeps the packs that it has until the job has ended.
             missing.extend(self.points.missing_at(node, Some(self.job), some).await?);
         }
 

@@ -27,7 +27,7 @@ const CHECK_SLICE: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Defect {
     /// It is missing or damaged here. Another holder may still have it.
-    OnlyHere,
+    MaybeOnlyHere,
     /// No holder has it intact.
     Lost,
 }
@@ -145,7 +145,7 @@ impl Points {
         let mut worst = None;
         match self.source(point).await {
             Ok(source) => packs.extend(source.root.packs.values()),
-            Err(failure) if failure.may_pass => worst = Some(Defect::OnlyHere),
+            Err(failure) if failure.may_pass => worst = Some(Defect::MaybeOnlyHere),
             Err(_) => worst = Some(Defect::Lost),
         }
 
@@ -159,11 +159,12 @@ impl Points {
             }
             // Points share packs, so this pass may have failed to repair this one already.
             let is_known_defect = pass.defects.contains_key(&pack.digest);
+            // In a routine check, `is_intact` limits the rate at which it reads.
             if !is_known_defect && !self.is_intact(pack, is_routine).await {
                 match self.copy(pack, &other_holders).await {
                     Ok(()) => repaired += 1,
                     Err(not_copied) => {
-                        let defect = if not_copied.is_lost { Defect::Lost } else { Defect::OnlyHere };
+                        let defect = if not_copied.is_lost { Defect::Lost } else { Defect::MaybeOnlyHere };
                         pass.defects.insert(pack.digest, defect);
                     }
                 }
@@ -189,8 +190,8 @@ impl Points {
     /// Removes the expired volumes that restores, moves, failovers and undos have left on this
     /// node.
     ///
-    /// That cannot race with an undo: none begins once its volumes have expired, and none is under
-    /// way without a job.
+    /// That cannot race with an undo. An undo cannot begin once its volumes have expired, and
+    /// nothing is removed while the session's job is an undo.
     async fn remove_retained(&self, info: &SessionInfo) -> Result<(), Failure> {
         let session = &info.session;
         let me = self.core.me;
@@ -206,6 +207,8 @@ impl Points {
         let is_due = |old: &&Retained| old.node == me && old.until.is_some_and(is_over);
         let expired = Vec::from_iter(session.retained.iter().filter(is_due));
 
+        // A job in the step `Verify` may still switch back to the retained volumes. `Undo` returns
+        // to them, and `Save` makes a point of them.
         let may_need_them =
             |job: &DataJob| job.step == Step::Verify || matches!(job.task, Task::Undo | Task::Save);
         if expired.is_empty() || session.job.as_ref().is_some_and(may_need_them) {
@@ -214,7 +217,8 @@ impl Points {
 
         let projects = self.router.projects().await?;
         for old in expired {
-            // A volume that a project needs is only struck from the session's record.
+            // A project may use the volume as an external one, or have its own data in it by now.
+            // Then the volume stays, and is only struck from the session's record.
             let is_needed = projects.iter().any(|info| {
                 info.project.needs_external(session, old) || info.project.has_taken(session, old)
             });

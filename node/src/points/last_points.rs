@@ -88,7 +88,9 @@ pub(crate) fn lacking_data(session: &Session) -> Vec<Gap> {
 }
 
 impl Points {
-    /// Puts on record what a new point lacks. Call it before that point can expire others.
+    /// Pins the previous point if a volume is far smaller in the `new` one, and records the
+    /// `omissions`: the caches and files that the new point has left out. Call it before the new
+    /// point can expire others.
     pub(super) async fn note_losses(
         self: &Arc<Self>,
         session: &Session,
@@ -100,6 +102,7 @@ impl Points {
         }
         let mut changes = self.shrinkages(session, new).await;
         let omitted = (!omissions.is_empty()).then(|| omissions.join("; "));
+        // `Omit(None)` clears the omissions of an earlier point.
         if omitted != *session.backup.omitted {
             changes.push(BackupChange::Omit(omitted));
         }
@@ -114,7 +117,8 @@ impl Points {
     /// small one.
     async fn shrinkages(self: &Arc<Self>, session: &Session, new: &Root) -> Vec<BackupChange> {
         let Some(previous) = session.newest() else { return Vec::new() };
-        // Lost holders must not prevent a new point. The log still compares the totals.
+        // Lost holders of the previous point must not prevent a new point. `Session::add_point`
+        // still pins the previous point if all volumes together have become far smaller.
         let Ok(source) = self.source(previous).await else { return Vec::new() };
 
         let mut changes = Vec::new();

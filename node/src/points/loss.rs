@@ -77,8 +77,9 @@ impl Points {
     ) -> LogTime {
         let sighting = self.sightings.lock().get(&session.name).copied();
         let age_ms = match sighting {
-            // Such a point, like one that a user makes of replaced volumes, does not show the
-            // session as of its own time. So its age says nothing about how far log time lags.
+            // A point that is imported, has deleted data or has no data does not show the session's
+            // volumes as of the time at which it entered the log. So its age says nothing about how
+            // far log time lags.
             _ if !point.reason.is_own() => 0,
             Some(seen) if seen.point == point.id => {
                 seen.age_ms + seen.first_seen.elapsed().as_millis() as u64

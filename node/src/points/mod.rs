@@ -140,8 +140,10 @@ pub(crate) struct PointsOptions {
     pub(crate) leases: Arc<Leases>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) offsite: Offsite,
+    /// Runs requests for whole namespaces of the cache.
     pub(crate) wholes: Arc<Wholes>,
     pub(crate) disk: Arc<dyn Disk>,
+    /// The disk space that the packs of recovery points must leave free.
     pub(crate) floor: MinFreeSpace,
     pub(crate) timings: PointTimings,
     pub(crate) stop: CancellationToken,

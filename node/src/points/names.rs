@@ -33,6 +33,7 @@ impl Attempt {
         let runs = Payload::of(&source.root)?.runs;
         let mut names = explicit_names(runs.iter().map(|run| &run.plan.spec.container));
         names.retain(|name| staged.contains_key(name));
+        // Only a restore, move or failover onto another host may use these names.
         let may_keep = self.job.task.may_keep_names(self.job.home, self.job.target);
         if names.is_empty() || !may_keep || !points.router.knows(FormatLevel::V0_26) {
             return Ok(staged);
@@ -43,6 +44,7 @@ impl Attempt {
         let host = points.volume_host()?;
         let mut created = Vec::new();
         for name in self.without_retained(names).await? {
+            // A lock on this volume name, held while the volume is created.
             let _turn = points.naming.take(name.clone()).await;
             match host.create(&name, self.info.session.name.as_str()).await {
                 Ok(_) => created.push(name),
@@ -70,8 +72,8 @@ impl Attempt {
         let staged = self.keep_names(source, warm.clone()).await?;
         for (name, volume) in &warm {
             // `keep_names` changes only the entries of the volumes that it has created.
-            let keeps_its_name = staged.get(name) != Some(volume);
-            if !keeps_its_name {
+            let has_new_volume = staged.get(name) != Some(volume);
+            if !has_new_volume {
                 continue;
             }
             // With quotas, a file system may refuse to move a folder between two volumes.
@@ -102,6 +104,7 @@ impl Attempt {
                 names.retain(|name| in_the_way.iter().all(|old| old.volume != *name));
                 return Ok(names);
             }
+            // Wakes the keeper.
             self.points.remind(me, &info.session.name, Duty::Keep);
             Runtime::sleep(REMOVAL_POLL).await;
         }

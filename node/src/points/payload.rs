@@ -32,8 +32,8 @@ impl SavedRun {
         Self { plan, image_content: None.into(), image_id: None, digest: None }
     }
 
-    /// The name under which the fleet stores the image that the run's container had, and where the
-    /// image is from. `None`: only its tag is known.
+    /// The name under which the fleet stores the image that the run's container had, and the
+    /// image's origin. The origin is `None` if only the image's tag is known.
     pub(super) fn stored_image(&self) -> (ImageReference, Option<ImageOrigin>) {
         let (image, origin) = self.plan.spec.container.stored_image();
         // Without an origin, `image` is a plain tag, which may stand for another image by now.

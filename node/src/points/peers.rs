@@ -188,6 +188,7 @@ impl Points {
         Box::pin(async move {
             let store = Arc::clone(&self.store);
             match call {
+                // A hint that the session's record has work for this node.
                 Call::Look { session, duty } => {
                     self.look(session, duty);
                     success(())
@@ -206,6 +207,8 @@ impl Points {
                 Call::Validate(restoration) => {
                     wire::encode_reply(&self.validate(&restoration, MissingImages::Check).await)
                 }
+                // Arms the session for automatic failover. Without a session, it only checks that
+                // this host's guard runs.
                 Call::Cover(Some(session)) => wire::encode_reply(&self.cover(&session).await),
                 Call::Cover(None) => {
                     wire::encode_reply(&self.leases.check_guard().await.map_err(Failure::from))
@@ -219,6 +222,7 @@ impl Points {
                 }
                 Call::Delete(deletion) => wire::encode_reply(&self.delete_here(deletion).await),
                 Call::Stopping(node) => wire::encode_reply(&self.expect_stop_of(node).await),
+                // Reports on how well the data in these groups is protected.
                 Call::Copies { groups } => success(self.copies_of(&groups)),
                 Call::OneCopies { groups } => success(self.one_copies_of(&groups)),
                 Call::Gaps { groups } => success(self.gaps_of(&groups)),

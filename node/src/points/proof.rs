@@ -33,7 +33,9 @@ impl Attempt {
     pub(super) async fn note_excused(&self, failures: &Failures, excuses: &Excuses) -> Result<(), Failure> {
         let mut reasons = Vec::new();
         for (name, why) in failures {
-            // An optional service needs no excuse, but may have data. So it counts too.
+            // Only a *dispensable* service, one without data or clients, leaves the test
+            // conclusive. An optional service needs no excuse, but may have data. So its failure
+            // counts too.
             if excuses.get(name) != Some(&Excuse::Dispensable) {
                 reasons.push(why.as_str());
             }

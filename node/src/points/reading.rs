@@ -122,7 +122,8 @@ impl<'a> Reading<'a> {
         let Pace { hurries, deadline } = pace;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let ranges_at_once = if hurries { cores.min(RANGES_MAX) } else { 1 };
-        // In a hurry, more packs may wait in memory, so that the network does not slow the reading.
+        // In a hurry, as many packs may wait in memory as while the containers are paused (*at
+        // rest*). That is more than usual, so the network does not slow the reading.
         let packs_ahead = if hurries { AHEAD_AT_REST } else { AHEAD };
         let is_in_time = || deadline.is_none_or(|deadline| Instant::now() <= deadline);
 
@@ -163,6 +164,7 @@ impl<'a> Reading<'a> {
         volume: String,
         folder: String,
     ) -> Result<Vec<String>, Failure> {
+        // `AHEAD` limits the packs that wait in memory for their holders.
         self.scan(AHEAD, move |scanner| scanner.begin_tar(&volume, folder.as_bytes())).await?;
 
         let spec = ExecSpec { command: hook.command.clone(), user: hook.user.clone(), ..ExecSpec::default() };
@@ -173,8 +175,8 @@ impl<'a> Reading<'a> {
             let mut printed = HookOutput::default();
             while let Some(piece) = Runtime::timeout(HOOK_SILENCE_MAX, pieces.recv()).await.map_err(silent)? {
                 printed.push(piece.stream, &piece.bytes);
-                // A short output may be the engine's error and no tar, so it waits for the exit
-                // code.
+                // A short output may be the engine's error instead of a tar. So the scanner gets it
+                // only after the exit code is known.
                 if printed.stdout.len() >= FEED_BYTES {
                     self.feed_tar(std::mem::take(&mut printed.stdout)).await?;
                 }

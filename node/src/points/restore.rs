@@ -47,6 +47,7 @@ impl Attempt {
         let restoration = Restoration {
             session: self.info.session.name.clone(),
             task: self.job.task.clone(),
+            // Only a request for an undo that has no job yet names the volumes to return to.
             generation: None.into(),
             // An undo has no point.
             point: self.source_point().ok().cloned(),
@@ -97,8 +98,9 @@ impl Attempt {
                 .await?;
         }
 
-        // No record needs the project's files before the switch. So those that the validation has
-        // fetched may have been deleted during a long fill.
+        // The validation has fetched the files and images of the project's services. Until the
+        // switch, nothing in the log refers to those files, so they may have been deleted during a
+        // long fill. Fetch them again.
         Box::pin(self.points.provide_project(&source, &contents)).await?;
         Ok(Report::Done)
     }
@@ -117,6 +119,9 @@ impl Attempt {
             });
         }
 
+        // `given_names` are the names that users gave the volumes. On the engine, a staged volume's
+        // name has a suffix. The `keep_names` calls drop it for volumes with an explicit `name:`,
+        // where they can.
         let given_names = Vec::from_iter(contents.volumes.values().cloned());
         if let Some(WarmVolumes { names, mut trees }) = Box::pin(self.take_warm(&given_names)).await {
             let names = Box::pin(self.keep_names_of_warm(source, names, &mut trees)).await?;
@@ -153,6 +158,8 @@ impl Attempt {
         }
 
         self.note_staged_volumes().await?;
+        // Record which version of the user's files each restored folder has, so that newer files
+        // are merged into it later.
         for plan in &plans {
             Box::pin(self.points.lifecycle.hosting.note_restored_files(&plan.spec.container)).await?;
         }
@@ -167,6 +174,7 @@ impl Attempt {
         source: &Source,
         given_names: &BTreeMap<String, String>,
     ) -> Result<RunPlan, Failure> {
+        // `Alone`: this host pulls a missing image itself, and waits for no other host's pull.
         run.plan.spec.container.image = self.points.image_for(&run, Some(Sharing::Alone)).await?;
         for volume in source.root.data_volumes() {
             let Some(given) = given_names.get(&volume.name) else { continue };
@@ -198,8 +206,9 @@ impl Attempt {
         Ok(())
     }
 
-    /// Lets this host note the new volumes, and fails if one is gone. No container has them yet,
-    /// so `docker volume prune` may have taken them.
+    /// Adds the new volumes to this host's notes, by which it later detects a vanished volume.
+    /// Fails if one is gone already: no container has them yet, so `docker volume prune` may have
+    /// taken them.
     async fn note_staged_volumes(&self) -> Result<(), Failure> {
         let host = self.points.volume_host()?;
         for volume in self.job.staged.values() {

@@ -146,7 +146,8 @@ impl Attempt {
             let session = &self.info.session.name;
             let task = job.task.name();
             tracing::warn!(%session, task, step = ?job.step, %failure, "a step of a job has failed");
-            let Failure { text: error, may_pass } = failure.at(&points.name(points.core.me));
+            let own_name = points.name(points.core.me);
+            let Failure { text: error, may_pass } = failure.at(&own_name);
             // The log refuses this report only if the job has gone on.
             let _ = self.send_final_report(Report::Failed { error, may_pass }).await?;
         }
@@ -156,7 +157,8 @@ impl Attempt {
         if job.step != Step::Capture
             && let Some(home) = job.home
         {
-            points.expected.tell(&points.transport, points.core.me, home, Vec::new());
+            let containers_to_expect = Vec::new();
+            points.expected.tell(&points.transport, points.core.me, home, containers_to_expect);
         }
         Ok(())
     }

@@ -64,8 +64,11 @@ impl Attempt {
 
         let session =
             Session { retained: Vec::new(), generations: Default::default(), ..info.session.clone() };
+        // An entry's age is the log index after which its Raft group was restarted (0: never), and
+        // the log time.
+        let age = (0, info.now);
         // `of_session` still needs the list of points, so that is cleared afterwards.
-        let mut entry = CatalogEntry::of_session(session, (0, info.now));
+        let mut entry = CatalogEntry::of_session(session, age);
         entry.session.points.clear();
         Ok(CatalogEntry { project: project.map(|info| info.project.into_inner()), runs, ..entry })
     }

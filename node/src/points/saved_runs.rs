@@ -13,7 +13,8 @@ impl Attempt {
     /// The session's runs with volumes as a point saves them: each with the image that its
     /// container has.
     pub(super) async fn saved_runs(&self, info: &SessionInfo) -> Result<Vec<SavedRun>, Failure> {
-        // The host has lost its engine, so the images are those that the newest point has noted.
+        // In a *handover*, the host has lost its engine and has ended the containers. So the images
+        // are those that the newest point has noted.
         if self.is_handover() {
             return self.runs_as_in(info.session.newest(), info).await;
         }

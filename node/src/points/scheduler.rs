@@ -275,7 +275,7 @@ impl Scheduler {
         let runs: Vec<&Kept> = pass.state.operations().stateful(&session.name).collect();
         if let Some(home) = common_home(&runs)
             && !self.is_silent(home)
-            && self.must_cover(session, &runs, home, pass)
+            && self.must_change_lease(session, &runs, home, pass)
         {
             self.points.remind(home, &session.name, Duty::Cover);
         }
@@ -293,13 +293,14 @@ impl Scheduler {
 
     /// Whether the session's lease for automatic failover differs from what it needs: `home` has to
     /// take a lease, confirm or replace one that is not open, or give one up.
-    fn must_cover(&self, session: &Session, runs: &[&Kept], home: NodeId, pass: Pass<'_>) -> bool {
+    fn must_change_lease(&self, session: &Session, runs: &[&Kept], home: NodeId, pass: Pass<'_>) -> bool {
         let points = &self.points;
         let needs_lease = points.leases.why_no_lease(session, runs, home, pass.now).is_none();
         match points.lease_of(session, home) {
-            // In an idle epoch no container runs. The home leaves it by itself before it starts
-            // one.
+            // An epoch is the number of a lease. An idle one stands for a time in which no
+            // container runs, and the home leaves it by itself before it starts one.
             Some((epoch, _)) if is_idle_epoch(epoch) => false,
+            // Only an open lease can be renewed.
             Some((_, state)) => state != LeaseState::Open || !needs_lease,
             // There is no lease. Remind the home only now and then, unless a node has just
             // returned.
@@ -323,6 +324,8 @@ impl Scheduler {
         let runs: Vec<RunPlan> = state.operations().stateful(&session.name).map(RunPlan::of).collect();
         let may_retarget = job.can_retarget() && !runs.is_empty();
         let subject = Subject { session, project: state.projects().get(&session.name), runs: &runs };
+        // The data comes from the point that a move has read so far, or else from the one to
+        // restore. The home of the data job is not a target.
         let targets = self.points.targets_of(subject, job.draft.as_ref().or(job.source.as_ref()), job.home);
         Some(match targets.first() {
             Some(&best) if may_retarget => SessionChange::Retarget { job: job.id, node: best },
@@ -339,6 +342,7 @@ impl Scheduler {
         let is_back =
             |node| self.points.is_member(node) && self.points.presence.is_at_work_for(node, SAVE_AFTER);
         let generation = session.unsaved(now).find(|entry| is_back(entry.node))?.generation;
+        // `generation` says what to save. `is_bounded` (by `--max-loss`) is only for failovers.
         let request = JobRequest {
             task: Task::Save,
             source: None,
@@ -356,7 +360,8 @@ impl Scheduler {
         let Some(last) = &session.last_attempt else { return true };
         let has_failed = last.error.is_some();
 
-        // A point that lacks a volume, or the images for a target, is replaced at once.
+        // A point is replaced at once if it lacks a volume, or the images that its copy in an
+        // off-site backup target needs.
         let is_incomplete = session.newest().is_some_and(|newest| {
             let lacks_volume = session.uncovered(newest, stateful).is_some();
             lacks_volume || (!*newest.has_images && self.points.has_target_of_its_own(session))
@@ -366,6 +371,7 @@ impl Scheduler {
         }
 
         let pause_ms = if has_failed { policy.every_ms.min(POINT_RETRY_MS) } else { policy.every_ms };
+        // Log time can stand still, so `is_overdue` also looks at the newest point's true age.
         now.0 >= last.began.0 + pause_ms || self.points.is_overdue(session, policy.every_ms, now)
     }
 
@@ -373,6 +379,7 @@ impl Scheduler {
     /// point. `None`: nothing is, or it has to wait.
     fn due_data_job(&self, session: &Session, pass: Pass<'_>) -> Option<SessionChange> {
         let Pass { state, nodes, now, .. } = pass;
+        // The empty session that stands in for a missing record has nothing to remove.
         if session.has_expired(now) && state.sessions().get(&session.name).is_some() {
             return Some(SessionChange::Expire);
         }
@@ -420,6 +427,7 @@ impl Scheduler {
             target: if home_of_volumes.is_some() { move_target } else { Some(home) },
             is_bounded: false.into(),
             may_retarget: true,
+            // The request is refused if the home or the session has changed by then.
             checked: Some((home_of_volumes, session.version)),
         })))
     }
@@ -445,8 +453,10 @@ impl Scheduler {
         home: NodeId,
         pass: Pass<'_>,
     ) -> Option<NodeId> {
+        let moves_projects_without_schedule = pass.nodes.moving_drains.contains(&home);
         let must_move = pass.nodes.draining.contains(&home)
-            && session.moves_in_a_drain(stateful, pass.nodes.moving_drains.contains(&home));
+            && session.moves_in_a_drain(stateful, moves_projects_without_schedule);
+        // A home that has lost its engine first takes a last point, so that no write is lost.
         if !must_move || session.awaits_last_point() {
             return None;
         }
@@ -534,6 +544,7 @@ impl Scheduler {
         // Default backups may take only a part of a new holder's disk.
         let has_budget = session.has_default_schedule() && point.holder(node).is_none();
         let room = if has_budget {
+            // What the node already stores of these volumes counts as room too.
             let held = session.newest().filter(|newest| newest.holder(node).is_some());
             default_budget(load.disk_free_bytes, held.map_or(0, |newest| newest.bytes))
         } else {

@@ -250,6 +250,7 @@ impl Source {
                 if not_found.is_empty() {
                     break;
                 }
+                // `None`: the holder need not keep the packs for any job.
                 match self.points.missing_at(*node, None, &not_found).await {
                     Ok(missing) => not_found = missing,
                     Err(failure) => unanswered = Some(failure),

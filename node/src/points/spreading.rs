@@ -18,8 +18,9 @@ impl Attempt {
     pub(super) async fn announce(&self, point: &Point) -> Result<(), Failure> {
         let session = Session { points: Vec::new(), job: None, ..self.info.session.clone() };
         let news = Box::new(CatalogNews::Point { session, point: point.clone() });
+        let complete_holders = point.complete();
         let mut replies =
-            join_all(point.complete().map(|node| self.points.tell_news(node, news.clone()))).await;
+            join_all(complete_holders.map(|node| self.points.tell_news(node, news.clone()))).await;
 
         if replies.iter().any(Result::is_ok) {
             return Ok(());
@@ -32,9 +33,11 @@ impl Attempt {
     pub(super) async fn spread(&self, point: &Point) -> Result<Report, Failure> {
         let points = &self.points;
         let source = points.source(point).await?;
+        // Puts the point's mounted files, and images that the fleet lacks, into this node's stores.
         Box::pin(points.restore_blobs(&source, &self.progress)).await?;
 
-        let candidates = points.holder_candidates(&self.info.session.name, self.job.home, &[]);
+        let preferred = &[];
+        let candidates = points.holder_candidates(&self.info.session.name, self.job.home, preferred);
         let mut uploader = Uploader::new(points, self.job.id, candidates, vec![points.core.me]).await?;
         // Holders must read the packs that they have already: people import a point when the
         // fleet's own copies of these very packs have rotted.
@@ -42,6 +45,7 @@ impl Attempt {
         let holders =
             self.complete_holders(uploader, source.root.packs.values().copied(), root_of(point)).await?;
 
+        // `None`: an import has no base point from which a holder could inherit its last check.
         let holders = holders.into_iter().map(|node| self.holder(node, None)).collect();
         Ok(Report::Captured(Box::new(Point { holders, taken: self.info.now, ..point.clone() })))
     }

@@ -33,6 +33,8 @@ pub(super) struct Stopped {
 }
 
 impl Drop for Stopped {
+    /// Gives the containers back to the container reconciler, in the background. It first waits
+    /// until all permissions to start them (*verdicts*) from before the stop have expired.
     fn drop(&mut self) {
         let points = Arc::clone(&self.points);
         let reserved = std::mem::take(&mut self.reserved);
@@ -72,7 +74,9 @@ impl Attempt {
     pub(super) async fn stop_runs(&self, purpose: StopFor) -> Result<Stopped, Failure> {
         let host = self.points.volume_host()?;
         let deadline = Instant::now() + BUSY_MAX;
-        self.progress.begin("stopping the containers", 0);
+        let total_bytes = 0;
+        self.progress.begin("stopping the containers", total_bytes);
+        // From here on, the log forbids starts.
         self.hold_runs(deadline).await?;
 
         let mut stopped = Stopped {
@@ -91,14 +95,15 @@ impl Attempt {
         }
 
         if purpose == StopFor::Switch {
-            // Otherwise this host would restart them by itself if their group fell silent.
+            // Remove this host's notes that these containers should run. Otherwise it would restart
+            // them by itself if their group fell silent.
             let users = host.users(&volumes).await?;
             self.points.leases.forget_wanted(|id| users.iter().any(|user| user.id == *id)).await?;
         }
 
         let users = host.users(&volumes).await?;
-        // In `Verify`, the data job only stops the containers that it has started on the new
-        // volumes.
+        // Fail if a container from outside the session writes to the volumes. Not in `Verify`:
+        // there the data job only stops the containers that it has started on the new volumes.
         if self.job.step != Step::Verify {
             check_strangers(&info, &users)?;
         }

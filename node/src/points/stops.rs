@@ -14,8 +14,9 @@ use super::failure::Failure;
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Points {
-    /// Suspends automatic failover for this node's sessions, and tells the other nodes with leases
-    /// that its vote is about to go. Call it while the node still takes part in all groups.
+    /// Prepares this node's shutdown. Suspends automatic failover for its sessions, and tells the
+    /// other nodes with leases not to count on it for the majority that a failover needs. Call it
+    /// while the node still takes part in all groups.
     pub(crate) async fn prepare_stop(self: &Arc<Self>) {
         let me = self.core.me;
         let mut lease_holders = self.leases.other_holders();

@@ -95,9 +95,10 @@ impl PackStore {
     pub(super) fn new(disk: Arc<dyn Disk>, floor: MinFreeSpace, grace: Duration) -> Self {
         let limits = BlobLimits {
             one_bytes: PACK_BYTES_MAX as u64,
-            // Only the free space limits the total.
+            // Only the free space limits the total, so this is just a huge number.
             all_bytes: u64::MAX / 4,
             keep: grace,
+            // How long a pack that was just stored or asked for is safe from deletion.
             settle: grace / SETTLE_PART,
             floor,
         };
@@ -200,6 +201,7 @@ impl PackStore {
         }
         let blobs = self.blobs()?;
         packs.retain(|pack| {
+            // `claim` finds the pack, and also protects it from deletion for a short time.
             let is_here = matches!(blobs.claim(BlobDigest(pack.digest), self.now()), Ok(Some(_)));
             !is_here || self.state.lock().checked.get(&pack.digest) == Some(&Check::Damaged)
         });
@@ -235,12 +237,14 @@ impl PackStore {
 
         state.last_needed.retain(|_, at| now < *at + self.limits.keep);
         state.last_needed.extend(needed.iter().map(|pack| (*pack, now)));
+        // Forgets the results of integrity checks for packs that are gone.
         state.checked.retain(|pack, _| stored.contains(pack));
         // The blob store never deletes `pinned` packs, and `wanted` ones only to make room.
         let wanted = state.last_needed.keys().copied().map(BlobDigest).collect();
         drop(state);
 
         let pinned = needed.into_iter().map(BlobDigest).collect();
+        // Packs that were used after `as_of` stay too, since `needs` may be too old to list them.
         blobs.set_needs(BlobRefs { as_of: needs.as_of, pinned, wanted });
         Ok(blobs.sweep(now)?)
     }

@@ -47,7 +47,7 @@ impl Points {
     }
 
     /// The nodes of `fleet` that could run the session's `runs`, the best first: see
-    /// [`rank_targets`]. Nodes that are suspected to be dead come last.
+    /// [`rank_targets`]. Nodes that are suspected to be dead come last, and `avoid` is left out.
     ///
     /// # Errors
     /// Why there is none.
@@ -61,6 +61,8 @@ impl Points {
     ) -> Result<Vec<NodeId>, String> {
         let hosting = &self.lifecycle.hosting;
         let setup = runs.iter().find_map(|run| run.spec.container.service.as_ref());
+        // `standby` is the second host with the project's images. `warm` keeps volumes with the
+        // newest point. `neighbours` lets projects that share a network prefer the same hosts.
         let standby = setup.and_then(|setup| hosting.standby_of(&setup.project));
         let warm = session.backup.warm.as_ref().map(|warm| warm.node);
         let neighbours = hosting.neighbours();
@@ -99,7 +101,8 @@ impl Points {
         let payload = Payload::of(root)?;
         let mut project = Application::of(root)?.and_then(|application| application.entry.project);
         let present = self.router.project(&payload.session).await?;
-        // The present record knows better which hosts have the project's absolute paths.
+        // `survey.paths` says which hosts have the project's absolute paths. The deployed project
+        // knows that better than the point's copy of it.
         if let (Some(project), Some(present)) = (&mut project, present) {
             project.survey.paths.extend(present.project.survey.paths.clone());
         }
@@ -107,6 +110,7 @@ impl Points {
         let runs = Vec::from_iter(payload.runs.into_iter().map(|run| run.plan));
         let subject =
             Subject { session: &Session::named(payload.session), project: project.as_ref(), runs: &runs };
+        // What the session would lack on each host. `None`: no host is excluded, not even its own.
         let comeback = self.comeback_elsewhere(subject, Some(point), None).map_err(Failure::lasting)?;
         // A copy does without the writable host paths, which it leaves to its original.
         match comeback.homes(Waiver::WritablePaths).first() {

@@ -129,7 +129,7 @@ impl Points {
     }
 
     /// Describes the point with this root, whose packs are about to arrive. This node keeps them
-    /// for as long as the result exists.
+    /// for as long as the result exists. `stored`: the pack that holds the root itself.
     pub(super) fn expect_import(&self, root: &Root, stored: PackInfo) -> Result<Imported, Failure> {
         let Payload { session, unix_ms, runs, .. } = Payload::of(root)?;
         let project = Application::of(root)?.and_then(|application| application.entry.project);

@@ -40,8 +40,9 @@ impl Points {
         let fleet = self.fleet_at_its_best();
         let mut gaps = Vec::new();
         for name in state.applications() {
-            let unrecorded = Session::named(name.clone());
-            let session = state.sessions().get(name).unwrap_or(&unrecorded);
+            // A session may have no record of its own. It then has the default settings.
+            let default_session = Session::named(name.clone());
+            let session = state.sessions().get(name).unwrap_or(&default_session);
             let project = state.projects().get(name).filter(|project| !project.services.is_empty());
             let runs = Vec::from_iter(state.operations().stateful(name).map(RunPlan::of));
 
@@ -50,6 +51,7 @@ impl Points {
                     session: name.to_string(),
                     what: lack.to_string(),
                     hint: lack.hint().unwrap_or_default(),
+                    // Only this kind counts as a backup policy that is not met.
                     is_failure: matches!(lack.kind, LackKind::TooLarge(_)),
                 });
             }

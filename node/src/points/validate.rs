@@ -103,6 +103,7 @@ impl Points {
         if let Some(info) = &present
             && info.home() == Ok(Some(self.core.me))
         {
+            // No container from outside the session may write to its volumes.
             check_strangers(info, &host.users(&info.volumes()).await?)?;
         }
         // Only an undo has no point.
@@ -117,6 +118,7 @@ impl Points {
 
         let contents = self.contents(&source.root, &restoration.task, &restoration.session).await?;
         if images == MissingImages::Pull {
+            // Gets the files and images of the project's services without volumes.
             Box::pin(self.provide_project(&source, &contents)).await?;
         }
         for run in &contents.runs {
@@ -171,12 +173,14 @@ impl Points {
         source: &Source,
         images: MissingImages,
     ) -> Result<(), Failure> {
+        // With `None`, this fetches only the files, and no images.
         let has_files =
             self.lifecycle.hosting.provide_for_a_restore(&run.plan.spec.container, None).await.is_ok();
         if !has_files {
             Box::pin(self.restore_blobs(source, &Progress::new())).await?;
         }
         let pulls = match images {
+            // This host pulls for itself, without waiting for another host to share the image.
             MissingImages::Pull => Some(Sharing::Alone),
             MissingImages::Check => None,
         };
@@ -193,6 +197,7 @@ impl Points {
         let Some(recorded) = self.router.project(&info.session.name).await? else { return Ok(()) };
         let mut project = recorded.project.into_inner();
         let fleet = self.fleet();
+        // Finds what the project would lack if it ran on this host.
         let judge = |project: &Project| {
             let subject = Subject { session: &info.session, project: Some(project), runs };
             comeback(subject, Destination::OneOf { homes: &[me], fleet: &fleet })
@@ -206,6 +211,7 @@ impl Points {
         let contents =
             contents.map_err(|_| Failure::transient("an absolute path of the project does not answer"))??;
         project.survey.note(&[(me, contents)].into());
+        // Obstacles are the lacks that rule this host out. `Waiver::None` excuses no missing path.
         match judge(&project).obstacles(Waiver::None).into_iter().find(|lack| !accepted.contains(lack)) {
             Some(lack) => Err(Failure::lasting(lack)),
             None => Ok(()),
@@ -262,8 +268,9 @@ impl Points {
         let named = &spec.image;
         let (stored, origin) = run.stored_image();
         let is_stored = layers.can_load(&stored, spec.platform());
-        // No registry has an image that was built, or that a deploy has found on a host. The
-        // service's own definition identifies it, so the name can stay.
+        // No registry has an image that the fleet has built (`Built`), or that only a host had at
+        // the deploy (`Found`). The container's spec has its build or its image id, so the name
+        // needs no digest.
         if origin == Some(ImageOrigin::Built) || (origin == Some(ImageOrigin::Found) && is_stored) {
             return Ok(named.clone());
         }
@@ -292,12 +299,16 @@ impl Points {
             return Ok(image);
         }
         if let Some(sharing) = pulls {
-            // The point may be older than what the tag stands for on this host.
+            // The point may be older than what the tag stands for on this host, so a pull by digest
+            // must not move the tag (`is_pinned`). If the registry fails, a plain tag stands for
+            // its last known digest (`is_replacement`).
             let pull = Pull { is_pinned: false, is_replacement: true, ..Pull::of(&image, spec, sharing) };
+            // The closure discards the progress reports.
             layers.pull(pull, &(Arc::new(|_| {}) as _)).await?;
         } else if !is_stored {
             // Fails unless the registry has the image.
-            allowed(&self.core, engine, &image).digest_of(&image).await?;
+            let with_credentials = allowed(&self.core, engine, &image);
+            with_credentials.digest_of(&image).await?;
         }
         Ok(image)
     }

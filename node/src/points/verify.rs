@@ -55,12 +55,17 @@ impl Attempt {
     /// failed. The gate has the time limits.
     async fn until_started(&self) -> Result<Option<String>, Failure> {
         let began = Instant::now();
+        // The services that may fail in a test. The first `look` reads them, and the others reuse
+        // them.
         let mut excuses = None;
         loop {
             match Box::pin(self.look(&mut excuses)).await {
                 Ok(Gate::Passed) => return Ok(None),
                 Ok(Gate::Failed(why)) => return Ok(Some(why)),
-                Ok(Gate::Pending(why)) => self.progress.begin(format!("waiting: {why}"), 0),
+                Ok(Gate::Pending(why)) => {
+                    let total_bytes = 0;
+                    self.progress.begin(format!("waiting: {why}"), total_bytes);
+                }
                 // A group or an engine that does not answer says nothing about the containers.
                 Err(failure) if failure.may_pass => {}
                 Err(failure) => return Err(failure),
@@ -149,13 +154,14 @@ impl Attempt {
         Ok(Report::SwitchBack { error })
     }
 
-    /// Whether a move or a failover has hit a host on which nothing runs, and may be taken back.
-    /// The new volumes must still equal the point, which proves that no client has written. It
-    /// stops the containers before it compares the files.
+    /// Whether a move or a failover may return to the old volumes. No container may be up on the
+    /// new host, and the new volumes must still equal the point, which proves that no client has
+    /// written. Stops the containers before it compares the files.
     async fn can_switch_back(&self) -> Result<bool, Failure> {
         // Planted bug: it switches back without any check, and loses the writes to the new volumes.
         longshore_core::mutant!("switch-back-after-writes" => return self.stop_runs(StopFor::Switch).await.map(|_| true));
         let changes_the_host = self.job.task == Task::Move || self.job.task.is_failover();
+        // Plain containers have no project, and so no unfinished or failed deploy.
         let is_deployed = self.project_info().await?.is_none_or(|info| info.project.phase == Phase::Deployed);
         // A run with volumes has one container, with the index 0.
         let is_nothing_up = self.reread().await?.runs.iter().all(|run| !run.is_up(0));

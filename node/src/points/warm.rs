@@ -33,7 +33,7 @@ pub(super) struct WarmVolumes {
 }
 
 /// The point that warm volumes have. `None`: they are between two points.
-fn settled_point(warm: &WarmStandby) -> Option<&Point> {
+fn fully_applied_point(warm: &WarmStandby) -> Option<&Point> {
     if warm.applying.is_some() { None } else { warm.at.as_ref() }
 }
 
@@ -73,7 +73,7 @@ impl Points {
             return None;
         }
         let newest = session.newest()?;
-        let is_current = warm.and_then(settled_point).is_some_and(|applied| applied.id == newest.id);
+        let is_current = warm.and_then(fully_applied_point).is_some_and(|applied| applied.id == newest.id);
         if is_current {
             return None;
         }
@@ -81,8 +81,8 @@ impl Points {
         // The standby is the best target of a failover among the holders of the newest point.
         let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
         let subject = Subject { session, project, runs: &plans };
-        let is_holder = |node: &NodeId| newest.complete().any(|holder| holder == *node);
-        match self.targets_of(subject, Some(newest), home).into_iter().find(is_holder) {
+        let has_whole_point = |node: &NodeId| newest.complete().any(|holder| holder == *node);
+        match self.targets_of(subject, Some(newest), home).into_iter().find(has_whole_point) {
             Some(node) => {
                 self.core.faults.clear(FaultKind::NoStandby, session.name.as_str());
                 self.remind(node, &session.name, Duty::Warm);
@@ -121,11 +121,12 @@ impl Points {
         let Some(info) = info else { return Ok(()) };
         let Some(point) = info.session.newest() else { return Ok(()) };
         let warm = info.session.backup.warm.as_ref().filter(|warm| warm.node == node);
-        if warm.and_then(settled_point).is_some_and(|applied| applied.id == point.id) {
+        if warm.and_then(fully_applied_point).is_some_and(|applied| applied.id == point.id) {
             return Ok(());
         }
 
         let source = self.source(point).await?;
+        // The lists of files that the warm volumes have so far.
         let present = self.warm_trees(warm).await;
         // Without warm volumes that can be trusted, it begins with new ones.
         let afresh = present.is_none();
@@ -138,11 +139,12 @@ impl Points {
         let trees = source.data_trees().await?;
         let volumes = trees.iter().map(|(given, _)| given.clone()).collect();
         let change = SessionChange::Backup(BackupChange::Apply { node, point: point.id, volumes, afresh });
+        // The log replies with the volumes to write: the present ones, or new ones. It maps the
+        // names that users gave them (`given`) to their names on the engine.
         let Ok(SessionReply::Staged(volumes)) = self.router.change_session(name, change).await? else {
             return Ok(());
         };
 
-        // The log replies with the volumes to write: the present ones, or new names.
         let are_new = warm.is_none_or(|warm| warm.volumes != volumes);
         let mut present_trees = if are_new { Trees::new() } else { present.unwrap_or_default() };
         for (given, wanted) in trees {
@@ -150,6 +152,7 @@ impl Points {
             let files =
                 if are_new { host.create(volume, name.as_str()).await? } else { host.open(volume).await? };
             let present = present_trees.remove(&given).unwrap_or_default();
+            // `former: None`: there is no other local volume to copy chunks from.
             let fill = VolumeFill { name: &given, files, former: None, present, wanted };
             fill_volume(&source, &Progress::new(), fill).await?;
         }
@@ -161,7 +164,7 @@ impl Points {
     /// What the warm volumes have. `None`: they are half written, gone, or were changed.
     async fn warm_trees(self: &Arc<Self>, warm: Option<&WarmStandby>) -> Option<Trees> {
         let warm = warm?;
-        self.unchanged_trees(settled_point(warm)?, &warm.volumes).await
+        self.unchanged_trees(fully_applied_point(warm)?, &warm.volumes).await
     }
 
     /// The point's list of files for each volume, if `volumes` have exactly those files. `None`:
@@ -200,7 +203,8 @@ impl Attempt {
         }
 
         // This node may be applying a point, so the record is read again once that has ended.
-        self.progress.begin("checking the warm volumes", 0);
+        let total_bytes = 0;
+        self.progress.begin("checking the warm volumes", total_bytes);
         let _turn = points.warming.take(self.info.session.name.to_string()).await;
         let info = self.reread().await.ok()?;
         let warm = info.session.backup.warm.as_ref()?;

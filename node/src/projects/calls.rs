@@ -91,9 +91,9 @@ pub(crate) enum Call {
 }
 
 impl Call {
-    /// Whether a user's command fails, or has another result, without an answer. Such a call is
-    /// repeated until its timeout. Loops send the other calls again anyway, and a failover should
-    /// not wait for them.
+    /// Whether a lost answer would make a user's command fail, or change its result. Such a call is
+    /// repeated until its timeout. The other calls are sent once: background loops send them again
+    /// anyway, and a failover should not wait for them.
     pub(super) fn decides_a_command(&self) -> bool {
         matches!(
             self,

@@ -24,14 +24,17 @@ fn is_common(own: SubOperationId, others: &[SubOperationId], failing: &Failing) 
 
 impl Projects {
     /// Whether the last health checks of the service's other containers have failed too, so that a
-    /// restart of the unhealthy container `origin` would not help. False if it is the only one, has
-    /// been unhealthy for long, or the group or a living host does not answer.
+    /// restart of the unhealthy container `origin` would not help. False if that container is the
+    /// only one or has been unhealthy for long, or if the project's Raft group or a living host
+    /// does not answer.
     pub(crate) async fn do_all_fail(self: Arc<Self>, project: String, origin: Origin) -> bool {
         let core = &self.parts.core;
         let Ok(name) = project.parse() else { return false };
         let Ok(Some(info)) = self.router.project(&name).await else { return false };
 
         // The other running containers of the same version of the service, and their hosts.
+        // `origin.kept` names the container's run. `origin.sub` and `copy.part` both identify a
+        // container, by the sub-operation that has created it.
         let own_run = info.runs.iter().filter(|run| origin.kept.is_some_and(|copy| copy.run == run.run));
         let siblings = own_run.flat_map(|run| &run.copies).filter(|copy| {
             copy.part != origin.sub && matches!(copy.state, CopyState::Up { .. }) && core.is_alive(copy.node)

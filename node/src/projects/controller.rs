@@ -144,6 +144,7 @@ impl Projects {
         let mut memory = Memory::default();
         Runtime::sleep(UNUSED_INTERVAL).await;
         loop {
+            // The state of the led groups before this pass, to notice new work after it.
             let work = led_work(replicas);
             // Only regular readings notice a jump of the wall clock.
             self.clock.lock().read();
@@ -173,6 +174,7 @@ impl Projects {
         let (mut alive, silent): (Vec<_>, Vec<_>) =
             self.member_ids().into_iter().partition(|node| core.peer_state(*node) == PeerState::Alive);
         alive.sort_unstable();
+        // If a silent node's proxy still answers, only the node's process is away, not its host.
         self.ask_proxies(&silent);
         // The fleet may give up a silent host at any moment, so passes come often until it has.
         let may_lose_a_host = silent.iter().any(|node| outages.get(node) != Some(&NodeOutage::Gone));
@@ -284,7 +286,9 @@ impl Projects {
     ) -> Progress {
         let Some(info) = read_project(replica, name) else { return Progress::Idle { until: None } };
         let planned_at = Instant::now();
-        let plan = self.plan(&info, hosts, &mut BTreeMap::new(), |plan| !plan.steps.is_empty()).await;
+        // Planning asks hosts about their containers, but only until it has found a step to take.
+        let mut host_answers = BTreeMap::new();
+        let plan = self.plan(&info, hosts, &mut host_answers, |plan| !plan.steps.is_empty()).await;
 
         // Hosts fetch images and files while the rest of the plan is carried out.
         let mut requests = Vec::new();
@@ -293,6 +297,7 @@ impl Projects {
             let containers = services.map(|service| service.container.clone()).collect();
             requests.push(self.prepare(*node, info.project.revision, containers));
         }
+        // `count` only drives the requests to their end.
         let preparing = stream::iter(requests).buffer_unordered(LOOKS_AT_ONCE).count();
         let (_, progress) =
             join(preparing, self.carry_out(replica, &info, plan, planned_at, hosts, outages)).await;
@@ -311,6 +316,8 @@ impl Projects {
         hosts: &Hosts,
         outages: &Outages,
     ) -> Progress {
+        // When a deploy takes over from Docker Compose, the host stops the containers of Compose,
+        // or starts them again.
         if let Some(node) = plan.hand_over {
             self.hand_over(node, &info.project.name).await;
         }
@@ -318,8 +325,8 @@ impl Projects {
             self.restart(renewal).await;
         }
 
-        // Steps must not rest on a wrong view of the hosts, or on a record that lacks their last
-        // writes.
+        // Steps must not rest on a wrong view of which hosts are gone. Nor may the record lack data
+        // that containers have just written, so the hosts report such writes first.
         let has_steps = !plan.steps.is_empty();
         let is_outdated = has_steps && !self.confirms_outages(replica, outages).await;
         if is_outdated || !self.have_reported_writes(info, hosts, &plan.steps).await {
@@ -365,8 +372,9 @@ impl Projects {
         }
     }
 
-    /// Whether the hosts that were gone for a plan still are, once a majority has answered. To a
-    /// leader that is cut off, all hosts seem gone, and its steps would reach its successor later.
+    /// Whether a majority promptly confirms this leader, and the hosts that a plan took for gone
+    /// (`outages`) still are. To a leader that is cut off, all hosts seem gone. Without this check,
+    /// its steps could reach the next leader later, and be applied.
     async fn confirms_outages(&self, replica: &PartitionReplica, outages: &Outages) -> bool {
         // Outages are ordered by severity. These are the members that do not answer at all.
         let mut gone = outages.clone();
@@ -425,7 +433,8 @@ impl Projects {
         for node in nodes_that_lose_containers(before, steps) {
             // A copy that has no node yet has the id 0.
             if node != NodeId(0) && core.is_alive(node) {
-                // The empty list only makes the node reconcile at once.
+                // Tells the node of no new containers to expect, which only makes it reconcile at
+                // once.
                 expected.tell(transport, core.me, node, Vec::new());
             }
         }

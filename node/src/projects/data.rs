@@ -34,6 +34,7 @@ fn concerned_hosts(info: &ProjectInfo, steps: &[Step]) -> BTreeSet<NodeId> {
         // The other steps matter only during a deploy or a removal.
         _ if !changes_services => None,
         Step::Add { node, .. } => Some(*node),
+        // These remove a container, end its trial, or give it connections.
         Step::Release(copy)
         | Step::OneOff(OneOffStep::Shelve(copy))
         | Step::Admit(copy)
@@ -61,13 +62,16 @@ impl Projects {
             hosts.know_0_15 && !matches!(hosts.state(*node), HostState::Lost | HostState::Silent)
         });
 
+        // Before the project leaves its host, the host also stops the containers that first write
+        // when they end, such as Redis. `tend` asks a host for its report.
         let stops = leaves_its_host(info, steps);
         let reports = nodes.into_iter().map(|node| self.tend(node, &info.project.name, stops));
         join_all(reports).await.into_iter().all(|has_reported| has_reported)
     }
 
-    /// Reports the writes of a project's containers on this host. With `stops`, it also stops the
-    /// containers that may write only when they end, and reports those writes.
+    /// Puts the writes of a project's containers on this host on the project's record. Some
+    /// containers, such as Redis, may first write when they end. With `stops`, it also stops those,
+    /// and records their writes.
     pub(super) async fn tend_here(&self, project: &str, stops: bool) -> Result<(), EngineError> {
         let hosting = &self.parts.hosting;
         hosting.tend(project).await?;
@@ -92,6 +96,7 @@ impl Projects {
                 expected.was_stopped(&container);
                 let reported = hosting.tend(&project).await;
                 let _ = sender.send(stopped.and(reported));
+                // Wakes the reconciler.
                 expected.look();
             });
             async {

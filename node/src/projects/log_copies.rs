@@ -31,17 +31,17 @@ impl Projects {
     /// Copies new output in rounds, and lets the copies of other hosts expire. Never returns.
     pub(crate) async fn copy_logs(self: Arc<Self>) {
         let mut sent = Sent::new();
-        let mut began = Instant::now();
-        let mut expired = Instant::now();
+        let mut round_began = Instant::now();
+        let mut last_expiry = Instant::now();
         loop {
-            Runtime::sleep(INTERVAL.saturating_sub(began.elapsed()).max(PAUSE_MIN)).await;
-            began = Instant::now();
+            Runtime::sleep(INTERVAL.saturating_sub(round_began.elapsed()).max(PAUSE_MIN)).await;
+            round_began = Instant::now();
             if self.parts.core.formats.agreed() >= FormatLevel::V0_18 {
                 self.copy_new_lines(&mut sent).await;
             }
 
-            if expired.elapsed() > EXPIRY_INTERVAL {
-                expired = began;
+            if last_expiry.elapsed() > EXPIRY_INTERVAL {
+                last_expiry = round_began;
                 // Storing no logs still removes the old ones.
                 self.parts.hosting.take_log_copies(Vec::new()).await;
             }

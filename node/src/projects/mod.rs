@@ -88,7 +88,7 @@ pub(crate) struct Projects {
     absences: Mutex<returns::Absences>,
     clock: Mutex<clock::ClockWatch>,
     /// Caches [`Self::short_services`].
-    short: DerivedByGroup<ShortServicesKey, Vec<String>>,
+    short_services_cache: DerivedByGroup<ShortServicesKey, Vec<String>>,
     recent_answers: registries::RecentAnswers,
 }
 
@@ -117,7 +117,7 @@ impl Projects {
             asked_proxies: Mutex::default(),
             absences: Mutex::default(),
             clock: Mutex::default(),
-            short: Default::default(),
+            short_services_cache: Default::default(),
             recent_answers: registries::RecentAnswers::default(),
         })
     }
@@ -136,7 +136,7 @@ impl Projects {
         down.retain(|node| !self.parts.core.is_alive(*node));
 
         let key = ShortServicesKey { work: state.work_version(), down: down.clone() };
-        self.short.of(group).get(key, || {
+        self.short_services_cache.of(group).get(key, || {
             let mut names = Vec::new();
             for project in state.projects().all().filter(|project| !project.is_test()) {
                 let runs = Vec::from_iter(operations.of_project(&project.name));
@@ -191,12 +191,14 @@ impl Projects {
                 let state = self.state_of(node, outages);
                 // Why the node gets no new containers. The planner needs a reason for each host
                 // that is not ready.
-                let mut unable = unable(core.peer_state(node.id), node, false);
+                let is_for_all_nodes = false;
+                let mut unable = unable(core.peer_state(node.id), node, is_for_all_nodes);
                 if unable.is_none() && state != HostState::Ready {
                     unable = Some(Ineligible::Away("does not respond".to_owned()));
                 }
                 hosts.states.insert(node.id, state);
-                hosts.candidates.push(Candidate { unable, ..candidate(core, node, &open, &[]) });
+                let wanted_images = &[];
+                hosts.candidates.push(Candidate { unable, ..candidate(core, node, &open, wanted_images) });
             }
             let former = control.membership.all().filter(|node| !node.standing.is_member());
             hosts.former = former.map(|node| (node.id, node.profile.name.clone())).collect();
@@ -225,14 +227,17 @@ impl Projects {
 
     /// What a member can do for projects, given its outage, if it has one.
     fn state_of(&self, node: &NodeRecord, outages: &Outages) -> HostState {
+        // Only work for all nodes would also go to a node whose engine does not answer.
+        let is_for_all_nodes = false;
         match outages.get(&node.id) {
             // A host counts as silent at once, although its silence becomes an outage only later.
+            // That also holds for a host that leaves or is being drained.
             None | Some(NodeOutage::Leaves) if self.parts.core.peer_state(node.id) != PeerState::Alive => {
                 HostState::Silent
             }
             Some(outage) => outage.host_state(),
             // It answers, but takes no new work for another reason.
-            None if unable(PeerState::Alive, node, false).is_some() => HostState::Closed,
+            None if unable(PeerState::Alive, node, is_for_all_nodes).is_some() => HostState::Closed,
             None => HostState::Ready,
         }
     }

@@ -35,8 +35,8 @@ impl Pacing {
     /// as the limit on early passes allows.
     pub(super) async fn until_due(&mut self, interval: Duration, new_work: impl Future<Output = ()>) {
         let early = async {
-            // Each early pass adds `EARLY_INTERVAL` to a debt that time pays off. While the debt
-            // leaves no room for another early pass, wake-ups wait.
+            // Each early pass adds `EARLY_INTERVAL` to a debt, which time has paid off at
+            // `rested_at`. While the debt leaves no room for another early pass, wake-ups wait.
             let owed = self.rested_at.map_or(Duration::ZERO, |at| at - Instant::now());
             if let Some(pause) = owed.checked_sub(EARLY_INTERVAL * (EARLY_IN_A_ROW - 1)) {
                 Runtime::sleep(pause).await;
@@ -68,7 +68,8 @@ pub(super) fn led_work(replicas: &Replicas) -> Vec<(GroupId, WorkVersion)> {
         .collect()
 }
 
-/// Waits until [`led_work`] differs from `known`. It may miss a new leadership.
+/// Waits until [`led_work`] differs from `known`. It watches only the groups that this node leads
+/// already, so becoming the leader of another group does not wake it.
 pub(super) async fn until_new_work(replicas: &Replicas, known: &[(GroupId, WorkVersion)]) {
     loop {
         let led = replicas.led();
@@ -82,7 +83,8 @@ pub(super) async fn until_new_work(replicas: &Replicas, known: &[(GroupId, WorkV
             // This node leads no group.
             return std::future::pending().await;
         }
-        // The change was no work, but a write of keys, for example. More of those may follow.
+        // The change does not concern projects: a client has written to the key-value store, for
+        // example. Pause, so that a stream of such writes does not keep this loop busy.
         if led_work(replicas) == known {
             Runtime::sleep(KEYS_PAUSE).await;
         }

@@ -218,6 +218,7 @@ impl Projects {
             Call::Look { project, revision } => {
                 let containers = hosting.containers_of(&project).await.ok();
                 let mut prepared = hosting.prepared(&project, revision);
+                // The progress of a take-over from Compose is reported as one more preparation.
                 prepared.extend(hosting.handed_over(&project, revision));
                 wire::encode_reply(&containers.map(|containers| Seen { containers, prepared }))
             }
@@ -275,6 +276,8 @@ impl Projects {
                 wire::encode_reply(&hosting.foreign_volumes(&project, &networks).await.ok())
             }
             Call::Paths(paths) => wire::encode_reply(&hosting.path_contents(paths).await.ok()),
+            // Reports the containers' writes to the project's record. `stops`: containers that may
+            // write when they end are stopped first.
             Call::Tend { project, stops } => {
                 let tended = self.tend_here(&project, stops).await;
                 if let Err(error) = &tended {

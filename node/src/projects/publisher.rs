@@ -80,6 +80,8 @@ impl Publisher {
         replica: &PartitionReplica,
         alive: &[NodeId],
     ) {
+        // Computing the routes again is only needed if something that they depend on has changed:
+        // the group's projects, runs and sessions (its *work*), or the agreed format level.
         let level = projects.parts.core.formats.agreed();
         let source = Source { work: replica.with_state(PartitionState::work_version), level };
         let is_stale = self.source.replace(source) != Some(source);

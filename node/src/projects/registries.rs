@@ -55,8 +55,9 @@ impl Projects {
     /// Like [`Self::resolve`], but an answer of Docker Hub may be some minutes old. Only for
     /// scheduled checks: a user who asks has just pushed, and needs a new answer.
     pub(crate) async fn resolve_sparingly(&self, node: NodeId, image: ImageReference) -> Resolved {
+        let asks_registry = true;
         if image.registry() != DOCKER_HUB || self.layers().pushed(&image).is_some() {
-            return self.resolve(node, image, true).await;
+            return self.resolve(node, image, asks_registry).await;
         }
 
         // Checks of one tag share one cell, so only the first of them asks Docker Hub.
@@ -66,7 +67,7 @@ impl Projects {
             let new = || SharedLookup { began: Instant::now(), answer: Arc::default() };
             lookups.entry(image.clone()).or_insert_with(new).answer.clone()
         };
-        answer.get_or_init(|| self.resolve(node, image, true)).await.clone()
+        answer.get_or_init(|| self.resolve(node, image, asks_registry)).await.clone()
     }
 
     /// Lets the engine of `node` find out what a tag stands for. Without `asks_registry`, the
@@ -112,6 +113,7 @@ impl Projects {
             return Resolved { local_id, ..Resolved::of(digest) };
         }
 
+        // `allowed` gives the engine the fleet's credentials for the registry.
         let answer = Runtime::timeout(LOOKUP_TIMEOUT, allowed(core, engine, image).digest_of(image)).await;
         // Only releases since 0.28 know this flag.
         let is_denied = matches!(answer, Ok(Err(EngineError::Denied { .. })))
@@ -153,6 +155,7 @@ impl Projects {
         if core.blocks(new).is_some() {
             return None;
         }
+        // From here on the engine uses the fleet's credentials for the registry.
         let engine = allowed(core, engine, new);
         let before = engine.inspect_image(old).await.ok()??;
         // With a single platform, another digest is another image.

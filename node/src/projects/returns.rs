@@ -43,12 +43,14 @@ impl Projects {
         let now = Instant::now();
         let mut hosts = self.parts.hosting.routed_hosts();
 
-        // After a time in which this node has not looked, any host may have been away.
+        // Any host may have been away unnoticed if this node has paused between two looks, or has
+        // only just started. All hosts then count as away.
         let last_look = self.absences.lock().looked.replace(now);
         let has_paused = last_look.is_none_or(|at| now - at > BLIND_FOR);
-        let was_blind = has_paused || self.parts.core.started.elapsed() < BLIND_FOR;
-        hosts.retain(|node| was_blind || self.is_away(*node));
+        let may_have_missed_absences = has_paused || self.parts.core.started.elapsed() < BLIND_FOR;
+        hosts.retain(|node| may_have_missed_absences || self.is_away(*node));
 
+        // A host is forgotten, and so no longer asked, once it has been back for `ASKED_FOR`.
         let last_away = &mut self.absences.lock().last;
         last_away.retain(|_, at| now - *at < ASKED_FOR);
         last_away.extend(hosts.into_iter().map(|node| (node, now)));

@@ -58,6 +58,8 @@ impl Projects {
             }
 
             let host_count = self.living_members().len();
+            // A survey asks many hosts, so the interval grows with the fleet: a second for each
+            // host.
             let interval = SURVEY_INTERVAL.max(Duration::from_secs(host_count as u64));
             for info in infos {
                 let name = info.project.name.clone();
@@ -97,6 +99,7 @@ impl Projects {
         members
     }
 
+    /// Whether the format level that the fleet has agreed on includes surveys.
     fn knows_surveys(&self) -> bool {
         self.parts.core.formats.agreed() >= FormatLevel::V0_26
     }
@@ -141,6 +144,7 @@ impl Projects {
         let answers = self.ask_for_paths(project, &first).await;
 
         let mut survey = project.survey_after(&info.runs, &self.hosts().candidates, &answers);
+        // Services may start containers themselves, whose volumes the fleet does not manage.
         if let Some(volumes) = self.ask_for_foreign_volumes(project).await {
             survey.foreign_volumes = volumes;
         }
@@ -161,8 +165,8 @@ impl Projects {
 
     /// Proposes the survey if it differs from the record. Returns whether the record has it.
     ///
-    /// It also proposes an unchanged survey if paths with `backup: false` still tie the project to
-    /// a host, as an earlier release has recorded them: the command frees the project from those.
+    /// It also proposes an unchanged survey if the record still ties the project to a host because
+    /// of paths with `backup: false`. Applying any change of the project removes those ties.
     pub(crate) async fn record_survey(&self, project: &Project, survey: HostSurvey) -> bool {
         if !self.knows_surveys() {
             return false;

@@ -235,6 +235,7 @@ impl Automation {
             Some(old) if old.repository.url == repository.url => old.state,
             _ => SourceState::default(),
         };
+        // `is_asked`: the user waits for the result of the next look at the repository.
         self.git = Some(GitSource { repository, by, state, is_asked: true });
         self.paused_by = None;
         self.forget_commit();
@@ -249,7 +250,8 @@ impl Automation {
         order: Option<UpdateOrder>,
         failure: Option<String>,
     ) -> Result<(), ProjectError> {
-        // No due time is taken twice, even if two leaders propose it.
+        // `checked_ms` is the scheduled time of a check. It must advance for each service, so that
+        // a check counts only once, even if two leaders propose it.
         let are_all_later = tags
             .iter()
             .all(|(service, new)| self.tags.get(service).is_some_and(|old| old.checked_ms < new.checked_ms));
@@ -370,6 +372,7 @@ impl Project {
             (Cause::Restart | Cause::Secret | Cause::Restore, _) => return,
             (Cause::Update { .. }, _) => {
                 if let Some(order) = order {
+                    // Remembers the images' digests, so that a failed update is not tried again.
                     automation.note_tried(order);
                 }
                 return;
@@ -397,6 +400,7 @@ impl Project {
             (_, None) => {}
         }
 
+        // This makes a look at the repository that is under way outdated.
         automation.stamp += 1;
         automation.update_failure = None;
         automation.deployer.clone_from(&provenance.by);

@@ -91,12 +91,14 @@ impl Project {
         if self.daily.stopping.contains(&service.name) {
             return true;
         }
-        // The runs of a job are stopped without a user too.
+        // The runs of a job are stopped without a user too. A job stands under `jobs` (on demand),
+        // or is a service whose completion others wait for.
         if service.is_on_demand() || self.is_job(&service.name) {
             return false;
         }
 
-        // Nor has a user stopped a run that has made way for a hook, or has done its work.
+        // Nor has a user stopped a *shelved* run, which has made way for a hook, or a run that has
+        // done its work.
         let mut own = runs.into_iter().filter(|run| run.is_of(&service.name) && !run.is_shelved()).peekable();
         own.peek().is_some() && own.all(|run| run.stopped && !self.is_done(run))
     }
@@ -137,7 +139,8 @@ impl Project {
         for service in &self.services {
             let Some(progress) = self.daily.hooks.get_mut(&service.version()) else { continue };
             let hook_count = service.routine.pre_start.len() as u32;
-            // These hooks have yet to pass. `UNDONE` is above any count, so it is not skipped.
+            // Skip a service whose hooks have yet to pass. One that is marked `UNDONE` is judged
+            // anew, since `UNDONE` is above any count.
             if progress.passed < hook_count {
                 continue;
             }
@@ -176,6 +179,7 @@ impl Project {
             DailyChange::Cancel(number) => self.cancel_by_hand(around, number)?,
             DailyChange::Automation(change) => self.daily.automation.change(change)?,
         }
+        // Steps that were planned before this change are refused from here on.
         self.edits += 1;
         Ok(reply)
     }
@@ -183,7 +187,8 @@ impl Project {
     /// Stops the runs of the service `name`, except those that have done their work.
     pub(super) fn stop(&mut self, around: &mut Surroundings<'_>, name: &str) {
         let own_runs = Vec::from_iter(around.operations.of_project(&self.name).filter(|run| run.is_of(name)));
-        // `stopping` holds the request to stop only as long as no run can remember it.
+        // The entry in `stopping` keeps the service down. Drop it if the service stays down without
+        // it, usually because its runs are marked as stopped below.
         if self.service(name).is_some_and(|service| self.can_forget_stop(service, &own_runs)) {
             self.daily.stopping.remove(name);
         }
@@ -252,7 +257,8 @@ impl Project {
 
     /// Decides which `pre_start` hooks a deploy must run. In [`Daily::hooks`], a version with a
     /// default entry runs all its hooks, and one without an entry runs none. Call it before the
-    /// record gets the services `new`.
+    /// record gets the services `new`. `abandons_data`: the project starts anew without its data,
+    /// so the hooks that have passed no longer count.
     pub(super) fn owe_hooks(&mut self, new: &[Service], cause: &Cause, abandons_data: bool) {
         // Planted bug: a restart runs the hooks again.
         longshore_core::mutant!("migrate-at-a-restart" => if *cause == Cause::Restart {

@@ -35,6 +35,7 @@ impl Projects {
         let mut project = self.draft_of(name);
         let provenance = new.provenance.take().unwrap_or_default();
         let runs = Vec::from_iter(around.operations.of_project(name));
+        // `after` is the revision that the deploy was prepared for.
         let is_for_this_revision = project.revision == new.after;
         if !is_for_this_revision || !project.allows(&provenance.cause, &runs) {
             return Err(ProjectError::Outdated);
@@ -87,6 +88,7 @@ impl Projects {
             project.begin(Phase::Deploying, services, around.occasion);
         }
         if around.level >= FormatLevel::V0_15 {
+            // Marks the containers that have ended without doing their work, to start them again.
             project.review_copies(around.operations);
         }
         project.put_unchanged_on_trial(around.operations);
@@ -104,7 +106,8 @@ impl Projects {
         let releases = self.releases.entry(project.name.clone()).or_default();
         let old_services = project.services.clone();
 
-        // These steps need the old services, so they come before `begin` replaces them.
+        // These steps need the old services, so they come before `begin` replaces them. They also
+        // decide which stopped services stay stopped, and which `pre_start` hooks must run.
         project.begin_history(releases);
         project.keep_stopped(&services, &provenance.cause, around.operations);
         project.owe_hooks(&services, &provenance.cause, abandons_data);
@@ -117,6 +120,7 @@ impl Projects {
         {
             project.count_as_completed(release);
         }
+        // Updates the history, the state of automatic deploys, and the schedules of jobs.
         project.open_entry(&old_services, provenance);
         project.note_cause(provenance);
         project.note_jobs(&old_services, around.occasion.unix_ms);
@@ -144,6 +148,7 @@ impl Projects {
         self.check_count(operations, &project.name)?;
 
         let mut pins: BTreeSet<Pin> = new.services.iter().flat_map(Service::pins).collect();
+        // `found` has the volumes that already exist on some host.
         pins.extend(new.found.iter().map(|(pin, _)| pin.clone()));
         pins.extend(project.data.keys().cloned());
         let has_too_many = pins.len() > PINS_MAX || project.stores.len() > PINS_MAX;
@@ -230,6 +235,7 @@ impl Project {
         if new.abandons_data || is_first_deploy {
             self.stop_expecting_old_volumes(around);
         }
+        // `patience` says when a project without data leaves a host that does not respond.
         if let Some(patience) = *new.patience {
             self.continuity.patience = patience;
         }
@@ -251,6 +257,8 @@ impl Project {
             self.previous.get_or_insert_default();
         }
 
+        // Makes the record, its services and its runs agree on the anonymous volumes and data
+        // folders.
         self.share_stores(around.operations, around.sessions.get(&self.name));
         // A place on record counts for more than a volume of that name that the deploy has found.
         for (pin, node) in new.found.drain(..) {
@@ -258,9 +266,12 @@ impl Project {
         }
 
         if around.level >= FormatLevel::V0_26 {
+            // Paths with `backup: false` do not tie the project to a host.
             self.unpin_disposable_paths();
+            // Tells the existing runs which paths have `create_host_path: false`.
             self.share_required_paths(around.operations);
         }
+        // The survey says what the project needs on its hosts, and which hosts have it.
         if let Some(survey) = new.survey.take() {
             self.set_survey(survey);
         }
@@ -320,6 +331,7 @@ impl Project {
 
         let mut released: BTreeSet<CopyId> = BTreeSet::new();
         if around.level >= FormatLevel::V0_15 {
+            // Lets the completed services run again, and returns their containers.
             released.extend(self.forget_jobs(around.operations));
         }
         for run in around.operations.of_project(&self.name).filter(|run| run.uses_volumes()) {

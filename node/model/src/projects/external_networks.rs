@@ -33,8 +33,9 @@ impl Service {
 }
 
 impl Project {
-    /// The external networks that somebody has created by hand on the project's host, by their keys
-    /// in the survey. If the project has no host yet, any host that has answered counts.
+    /// The external networks that somebody has created by hand on the project's host. If the
+    /// project has no host yet, any host that has answered counts. The keys are `network:NAME`, as
+    /// in the *survey*, which asks the hosts which paths and networks they have.
     pub(super) fn needed_networks(&self, answers: &PathAnswers) -> BTreeMap<String, PathContent> {
         let hosts = match self.intended_home() {
             Some(home) => vec![home],

@@ -98,14 +98,17 @@ fn hash(value: &impl Encode) -> u64 {
 fn hash_of_service(service: &Service) -> u64 {
     let archives = service.setup().data.sources.iter().filter_map(|source| source.archive.as_ref());
     let files = Vec::from_iter(archives.map(|archive| archive.digest));
-    // Without a policy this adds no bytes, so the hashes from older Longshore releases hold.
+    // Without a scaling policy this adds no bytes, so the hashes from older Longshore releases
+    // hold. A policy is encoded after a marker byte, the 9.
     let policy: Added<_, 9> = service.elasticity.policy.into();
     let settings = (
         service.declared_copies(),
         &service.places,
         &service.needs,
         &service.published,
+        // Which other projects may reach it.
         &service.walls,
+        // Its schedules, hooks and automatic updates.
         &service.routine,
     );
     hash(&(service.version(), settings, files, &service.web, policy, service.cache))

@@ -58,6 +58,7 @@ impl Project {
 
         for run in operations.of_project(&self.name) {
             let Some(version) = run.service_version() else { continue };
+            // `wanted` skips the copies that a scale-down has released. `Exited` means a failure.
             let states = || run.wanted().map(|(_, copy)| &copy.state);
             let runs_or_has_failed =
                 states().any(|state| matches!(state, CopyState::Up { .. } | CopyState::Exited { .. }));
@@ -69,7 +70,8 @@ impl Project {
             }
         }
 
-        // The oldest versions that no service has any more go first.
+        // The oldest versions that no service has any more go first. If all are in use, the oldest
+        // of all goes.
         while self.completed.len() > COMPLETED_MAX {
             let is_unused = |version: &u64| self.all_services().all(|service| service.version() != *version);
             let oldest = self.completed.iter().position(is_unused).unwrap_or_default();
@@ -100,6 +102,8 @@ impl Project {
         }
 
         self.completed.retain(|version| !undone_versions.contains(version));
+        // The mark is a trial of the kind `Ended`, and replaces the marks of earlier deploys.
+        // `visible`: the trial does not keep connections from the container.
         self.trials.retain(|_, trial| trial.kind != TrialKind::Ended);
         for copy in ended {
             self.trials.insert(copy, Trial::visible(TrialKind::Ended));

@@ -104,7 +104,7 @@ impl Service {
     }
 
     /// The names that the service has on all its networks: its `hostname`, and the numbered names
-    /// of its containers.
+    /// of its containers. `all`: the services of its project.
     fn container_names(&self, all: &[Self]) -> Vec<String> {
         // Containers get numbered names only if they are few, and all on one host.
         let count = match self.copies {
@@ -116,6 +116,7 @@ impl Service {
 
         let mut names = Vec::new();
         if count > 1 {
+            // Longshore names its containers like this if there are several.
             names.extend((1..=count).map(|number| format!("{name}.{number}")));
         }
         if has_default_name {
@@ -138,6 +139,8 @@ impl Project {
         let is_constrained = |service: &Service| {
             service.places != PlacementConstraints::default() && !service.is_spread(&self.services)
         };
+        // Pins are volumes and folders on the host. `is_of_0_14`: a release before 0.15.0 has made
+        // the last deploy.
         if !self.pins().is_empty() {
             Hold::Data
         } else if self.is_of_0_14() || self.services.iter().any(is_constrained) {
@@ -198,9 +201,11 @@ impl Neighbour {
     /// The project `name` as a neighbour, from the [`Site`] of each of its services. `None`: no
     /// network ties it to a host.
     pub(super) fn of<'a>(name: &str, sites: impl Iterator<Item = &'a Site>) -> Option<Self> {
-        // The site of a global service has no home, and ties the project to nothing.
+        // A site ties the project to nothing if it has no home, as for a global service, or if it
+        // has names on no network.
         let sites: Vec<&Site> = sites.filter(|site| site.home.is_some() && !site.names.is_empty()).collect();
-        // Hold, home and standby are the project's, so any site will do.
+        // `hold` (what keeps it on its host), `home` and `standby` are the project's, so any site
+        // will do.
         let first = sites.first()?;
         Some(Self {
             name: name.to_owned(),

@@ -412,7 +412,6 @@ impl Project {
             one_offs.last_due.insert(job.name.clone(), last_due);
         }
 
-        // Results go with their service. An unfinished container stays until its end is noted.
         let exists = |name: &String| self.services.iter().any(|service| service.name == *name);
         // Results are dropped with their service. An unfinished container stays until its end is
         // noted.
@@ -460,11 +459,13 @@ impl Project {
             OneOffStep::Hook(name) => {
                 let service = self.service(&name).ok_or(ProjectError::Outdated)?;
                 let version = service.version();
+                // Queues the first `pre_start` hook that has not passed for this version.
                 let index = self.owed_hook(service).ok_or(ProjectError::Outdated)?;
                 self.daily.one_offs.add(&name, Trigger::Hook { version, index });
             }
             OneOffStep::Launch { number, node } => self.launch(around, number, node)?,
             OneOffStep::End { number, outcome } => self.end(around, number, outcome),
+            // Removes a service's container, so that a hook can use its data.
             OneOffStep::Shelve(copy) => self.shelve(around, copy)?,
         }
         Ok(())
@@ -509,11 +510,13 @@ impl Project {
             Trigger::Due(_) => "its time has come",
             Trigger::Hand => "a user has asked for it",
         };
+        // Records that the service's data is on `node`. Fails if the data is on another node.
         self.claim_data(&service, node)?;
 
         let occasion = around.occasion;
         let new_run = || (self.name.clone(), spec, service.places.clone());
-        let copy = around.operations.add_copy(None, new_run, occasion)?;
+        let existing_run = None;
+        let copy = around.operations.add_copy(existing_run, new_run, occasion)?;
         if let Err(refusal) = around.operations.place_copy(copy, (node, why.to_owned()), occasion) {
             // The record does not name this run yet, so nothing else would ever release it.
             around.operations.release_copy(copy, occasion);
@@ -562,6 +565,8 @@ impl Project {
 
         let mut is_other_command = false;
         if let Some(run) = ended.launch.and_then(|launch| around.operations.kept_run(launch.run)).cloned() {
+            // Below format level 0.19 every command counts for the job, so that replicas of all
+            // releases record the same result.
             is_other_command = ended.trigger == Trigger::Hand
                 && around.level >= FormatLevel::V0_19
                 && self.service(&ended.service).is_some_and(|job| !job.is_run_by(&run));

@@ -353,6 +353,7 @@ impl Project {
         match copy.state {
             // A stopped container is as its user wants it.
             CopyState::Up { .. } if run.stopped => true,
+            // It replaces a container of a drained host, and has yet to pass the health gate.
             CopyState::Up { .. } if self.is_awaited_by_a_drain(service, copy) => false,
             // The wait for the host of a volume is reported as a problem of its own.
             CopyState::Up { .. } => is_alive(copy.node) || run.uses_volumes(),

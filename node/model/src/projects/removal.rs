@@ -115,13 +115,14 @@ impl Project {
             return DataKind::External;
         }
 
-        // The stores list the anonymous volumes with data. A used volume that is not among them is
-        // mounted by name, even if it began as an anonymous one.
+        // A service's stores list its anonymous volumes with data. A used volume that is not among
+        // them is mounted by name, even if it began as an anonymous one.
         let mut stores = services.iter().flat_map(|service| &service.setup().data.stores);
         if is_used && !stores.any(|store| store.volume == name) {
             return DataKind::Volume;
         }
 
+        // The project's own list says for which service and path an anonymous volume was created.
         match self.stores.written.iter().find(|(_, volume)| *volume == name) {
             Some(((service, Spot::Volume(target)), _)) => {
                 DataKind::Anonymous { service: service.clone(), target: target.clone() }
@@ -131,7 +132,8 @@ impl Project {
     }
 
     /// Whether this project's data is in a volume that the session `owner` has retained (set aside
-    /// until it expires). That happens if the project has since taken the volume's name.
+    /// until it expires). That happens if the project has since taken the volume's name. `owner`
+    /// may be the project's own session, or any other.
     pub fn has_taken(&self, owner: &Session, retained: &Retained) -> bool {
         let volume = &retained.volume;
         if self.data.get(&Pin::of_volume(volume)) != Some(&retained.node) {
@@ -142,7 +144,8 @@ impl Project {
             // A restore has given the project another volume in its place.
             owner.engine_name(volume) != volume.as_str()
         } else {
-            // Two projects can have a folder with the same relative path.
+            // If the volume stands for a folder, it is not this project's: two projects can have a
+            // folder with the same relative path.
             volume_folder(volume).is_some()
         };
         // A volume that a data job has left half filled only has the same name.
@@ -180,6 +183,7 @@ impl Project {
         let saved = &self.removal.project;
         let mut project = Self { phase: Phase::Deployed, services: self.last_services(), ..self.clone() };
         project.removal = Default::default();
+        // This brings back which jobs and hooks have completed.
         project.take_progress(saved.clone(), info.now);
         // A user may have stopped the services only to remove them.
         project.daily.stopping.clear();
@@ -203,8 +207,8 @@ impl Project {
         Some((project, SessionInfo { runs, ..info.clone() }))
     }
 
-    /// What the record should remember if `down` removes the project at this moment. A project
-    /// without data needs nothing.
+    /// What the record should remember if `down` removes the project at this moment: the project as
+    /// it is deployed, and the time of that deploy. A project without data needs nothing.
     pub(super) fn removal_of(&self, operations: &Operations) -> Removal {
         if self.data.is_empty() {
             return Removal::default();
@@ -213,7 +217,7 @@ impl Project {
         let runs = Vec::from_iter(operations.of_project(&self.name));
         match SavedProject::of(self, &runs) {
             Some(project) => Removal { project, deployed_ms: self.unix_ms, ..Removal::default() },
-            // A second `down` keeps what the first one has saved.
+            // The project is not deployed. A second `down` keeps what the first one has saved.
             None => (**self.removal).clone(),
         }
     }
@@ -276,6 +280,7 @@ impl Projects {
         project.edits += 1;
         let revision = project.revision;
         match parting {
+            // A hand-back is only about to copy the data, so the data stays where it is on record.
             Parting::Begin { .. } => {}
             Parting::HandedBack { node, volumes, .. } => project.follow_hand_back(*node, volumes),
             Parting::Deleted { kept, .. } if kept.is_empty() => {

@@ -108,7 +108,8 @@ impl Project {
             Switched::FailedOver(point_taken) => Some(LostPeriod { point_taken, switched: occasion.now }),
             Switched::Moved | Switched::Restored => None,
         };
-        // Since release 0.26.0 a restore has begun a deploy by this point, which sets the services.
+        // Since release 0.26.0, `after_switch` has already begun a deploy of the restored services.
+        // Without such a deploy, the record takes them from the restored runs.
         if switched == Switched::Restored && !self.phase.is_rolling() {
             self.take_restored_services(operations, session, occasion.unix_ms);
         }
@@ -131,6 +132,7 @@ impl Project {
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
         let restored = as_restored(&self.services, runs.iter().copied(), session);
         if restored != self.services {
+            // A failed deploy returns to `previous`, which must fit the restored data too.
             if let Some(previous) = &mut self.previous {
                 previous.clone_from(&restored);
             }
@@ -138,6 +140,7 @@ impl Project {
             self.revision += 1;
             self.unix_ms = unix_ms;
         }
+        // A later deploy of any other version runs its `pre_start` hooks again.
         self.forget_other_hooks();
     }
 
@@ -154,10 +157,11 @@ impl Project {
     ) {
         let restored: BTreeSet<&str> = operations.stateful(&self.name).flat_map(Kept::volumes).collect();
         for (pin, node) in self.pins() {
+            // The volume's name as the user knows it. The engine may know it by another name.
             let given = match &pin {
                 Pin::Volume(name) => name.clone(),
-                // Relative folders count only in switches since release 0.26.0, which begin a
-                // startup.
+                // Relative folders count only while the planner starts the services after the
+                // switch. It does so after each switch since release 0.26.0.
                 Pin::Folder(path) if self.is_starting() && !path.starts_with('/') => {
                     folder_volume(self.name.as_str(), path)
                 }
@@ -184,7 +188,8 @@ impl Project {
     /// Repeats the last deploy after a failover, if the recovery point was taken before that deploy
     /// had done all its work.
     pub(crate) fn resume_deploy(&mut self, operations: &mut Operations, session: &Session, now: LogTime) {
-        // A data job leaves the runs to the planner only while that starts the services.
+        // While a data job is under way, the planner may replace runs only to start the services
+        // after the switch.
         let may_replace_runs = self.is_starting() || session.job.is_none();
         if !may_replace_runs {
             return;
@@ -195,6 +200,7 @@ impl Project {
 
         let runs: Vec<&Kept> = operations.stateful(&self.name).collect();
         let restored = as_restored(&self.services, runs.iter().copied(), session);
+        // Services that exited with code 0 after the point was taken. The data lacks their work.
         let lost_jobs = self.versions_completed_in(lost);
         let has_lost_hooks = self.owe_hooks_passed_in(lost);
         if restored == self.services && lost_jobs.is_empty() && !has_lost_hooks {
@@ -217,6 +223,7 @@ impl Project {
 
         self.completed.retain(|version| !lost_jobs.contains(version));
         operations.forget_runs(&self.name, &lost_jobs, now);
+        // Marks the containers that have ended without doing their work, to start them again.
         self.review_copies(operations);
     }
 

@@ -72,9 +72,12 @@ impl Project {
     pub fn routes(&self, operations: &Operations) -> ProjectRoutes {
         let runs: Vec<&Kept> = operations.of_project(&self.name).collect();
         let names: BTreeSet<&String> = self.all_services().map(|service| &service.name).collect();
+        // A `Site` has a service's names on each network, and the hosts of its project.
         let site_of = self.sites();
         let mut services =
             Vec::from_iter(names.into_iter().filter_map(|name| self.routes_of(name, &runs, &site_of)));
+        // A service that a deploy adds takes no web route from an old service until one of its
+        // containers has passed the health gate.
         self.withhold_new_routes(&mut services, &runs);
 
         // A run may still use a network that no service has any more.
@@ -97,6 +100,7 @@ impl Project {
         let service = self.routed_version(name, &serving)?;
 
         let aliases = service.setup().networks.iter().flat_map(|attachment| &attachment.aliases);
+        // The nodes answer in place of a cache service. Its first secret, if any, is the password.
         let cache = service.cache.map(|_| CacheRoute { password: service.setup().secrets.first().cloned() });
         Some(ServiceRoutes {
             name: name.to_owned(),
@@ -104,10 +108,12 @@ impl Project {
             site: Some(site_of(service)).into(),
             web: self.web_routes(service, runs).into(),
             cache: cache.into(),
+            // Which other projects may reach the service.
             walls: service.walls.clone(),
             address: self.address_of(name),
             published: bound_ports(service),
             exposed: self.exposed_ports(service),
+            // The containers that may get connections.
             admitted: serving.admitted,
         })
     }
@@ -124,7 +130,9 @@ impl Project {
                     continue;
                 }
 
-                // In a drain, the container that a copy leaves behind serves until it is retired.
+                // `part` identifies a container by the sub-operation that has started it. While a
+                // copy relocates, only its previous container serves, and the new one gets no
+                // connections.
                 let may_run = matches!(copy.state, CopyState::Starting | CopyState::Up { .. });
                 if may_run && !copy.is_relocating() {
                     serving.admitted.push((copy.node, copy.part));
@@ -163,12 +171,14 @@ impl Project {
 
     /// The ports on which the proxies accept connections to the service's own address.
     fn exposed_ports(&self, service: &Service) -> Vec<u16> {
+        // The service's own exposed ports, the targets of its published ports, and the ports that
+        // its image exposes.
         let mut ports: BTreeSet<u16> = service.exposed.iter().copied().collect();
         ports.extend(service.published.iter().map(|port| port.target));
         ports.extend(self.exposed.get(&service.name).into_iter().flatten().copied());
 
         // A proxy that listened on one of these ports at the service's address would keep sshd or
-        // the engine from listening on it at all addresses.
+        // the engine from listening on it at all addresses. A cache service keeps all its ports.
         if service.cache.is_none() {
             ports.remove(&SSH);
             let of_engine = self.all_services().flat_map(|other| &other.container.ports);

@@ -46,6 +46,7 @@ impl SavedProject {
     pub fn of(project: &Project, runs: &[&Kept]) -> Option<Self> {
         let mut saved = Self {
             services: project.services_of_its_data(runs).to_vec(),
+            // A take-over from Docker Compose belongs to one deploy, so it is not saved.
             stores: Stores { take_over: None, ..project.stores.0.clone() },
             paths: project.survey.paths.clone(),
             patience: project.continuity.patience,
@@ -69,7 +70,8 @@ impl SavedProject {
             if project.is_stopped(service, runs.iter().copied()) {
                 saved.stopped.insert(service.name.clone());
             }
-            // Takes the stores out of the service.
+            // Empties the service's list of stores (anonymous volumes and folders with data).
+            // `saved.stores` has them for all services.
             Stores::default().give_to(service);
         }
         if saved.services.is_empty() { None } else { Some(saved) }
@@ -88,8 +90,9 @@ impl SavedProject {
     /// the original ones did. `left_out`: the services that the copy does not start. Call it once
     /// the copy's services have their own versions.
     pub(crate) fn expect_listeners_of(&mut self, original: &Self, left_out: &BTreeSet<String>) {
-        // A server may never come to listen without a service that is `left_out`, or without a
-        // network that the copy does not join.
+        // Excused services need not listen. A server may never do so without a service that is
+        // `left_out`, or without its network: the copy joins no external network, and keeps no
+        // fixed subnet.
         let mut excused = BTreeSet::new();
         for service in &original.services {
             let mut networks = service.setup().networks.iter().map(|attachment| &attachment.network);
@@ -102,6 +105,7 @@ impl SavedProject {
         }
 
         self.listened.retain(|name, _| !excused.contains(name));
+        // Recorded ports count for one version of a service, so they get the version of the copy.
         for (before, service) in original.services.iter().zip(&self.services) {
             if let Some(listened) = self.listened.get_mut(&service.name)
                 && listened.version == before.version()
@@ -120,6 +124,7 @@ impl SavedProject {
     /// access checks are no part of the data. Nothing changes if those routes need a service or a
     /// port that was added since, or do not pass the checks of a deploy.
     pub fn keep_routes_of(&mut self, present: &Self, name: &SessionId) {
+        // Each service that has a route, or answers its `forward_auth`, must be among the saved.
         if present.services_for_routes(name).any(|needed| self.service(needed).is_none()) {
             return;
         }
@@ -133,6 +138,7 @@ impl SavedProject {
                 service.web.routes.retain(|old| !routes.iter().any(|route| is_same_place(route, old)));
                 continue;
             };
+            // Today's route may lead to a port that the saved version does not have.
             if may_listen_elsewhere(service, today) {
                 return;
             }

@@ -112,7 +112,9 @@ impl Project {
         for (number, service) in (0..).zip(new) {
             let Some(policy) = policy_after(Some(self), service, new) else { continue };
 
-            // The scaler knows a service by an operation id. One command may need several new ones.
+            // The scaler knows a service by an operation id. One command may need several new ones,
+            // so the service's number goes into high bits of the position, which the log never
+            // reaches.
             let position = command_id.position.wrapping_add(number << POSITION_SHIFT);
             let fresh = Scaled { id: OperationId { position, ..command_id }, scaling: Scaling::default() };
             let mut scaled = self.scaled.get(&service.name).cloned().unwrap_or(fresh);
@@ -147,7 +149,8 @@ impl Project {
     }
 
     /// Changes the policy or the number of replicas of the service `name`. The planner then adds or
-    /// releases the containers. `stand_in`: the service's [`Self::stand_in`].
+    /// releases the containers. `stand_in`: the service's [`Self::stand_in`]. `now` and `unix_ms`
+    /// are the command's log time and wall clock time.
     pub(super) fn scale(
         &mut self,
         name: &str,
@@ -157,7 +160,8 @@ impl Project {
         unix_ms: u64,
     ) -> Result<(), ScaleError> {
         // `None`: the number of replicas stays as it is.
-        let decision = stand_in.check_change(change, (now, unix_ms))?.map(|(decision, _)| decision);
+        let decision =
+            stand_in.check_change(change, (now, unix_ms))?.map(|(decision, _copies_to_release)| decision);
         if decision.is_some() && self.phase.is_rolling() {
             return Err(ScaleError::Outdated);
         }

@@ -67,6 +67,9 @@ impl Schedule {
             return Err(format!("a schedule has {TEXT_BYTES_MAX} bytes at most"));
         }
 
+        // `sloppy_ranges` accepts steps such as `0/10`. `NoWildcard` is about daylight saving time:
+        // a schedule without `*` or `/` in its time of day runs once in a repeated hour, and makes
+        // up for a time that the clock skips.
         let parser = CronParser::builder().year(Year::Disallowed).sloppy_ranges(true);
         let cron = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(self.cron.trim());
         let form = r#"write minute, hour, day, month and weekday, such as "30 2 * * *""#;
@@ -125,7 +128,8 @@ pub fn due_times(schedules: &[Schedule], last_ms: u64, now_ms: u64) -> Option<Du
         schedule: &'a Schedule,
     }
 
-    // One time beyond the limit shows that this step cannot account for all.
+    // One call accounts for `TIMES_MAX` times at most. Taking one more shows whether any are left
+    // for a further call, in which case the job does not run yet.
     let mut times = Vec::new();
     for schedule in schedules {
         let own = schedule.after(last_ms).take_while(|ms| *ms <= now_ms).take(TIMES_MAX + 1);

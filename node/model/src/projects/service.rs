@@ -231,8 +231,10 @@ impl Service {
         }
 
         let volumes = self.container.named_volumes().into_iter().map(Pin::of_volume);
+        // No host reports writes to an untracked relative folder, so it counts as data at once.
         let untracked = self.setup().folders.iter().filter(|folder| self.is_untracked(folder));
-        let paths = self.data_paths().chain(untracked.map(|folder| folder.path.as_str()));
+        let writable_host_paths = self.data_paths();
+        let paths = writable_host_paths.chain(untracked.map(|folder| folder.path.as_str()));
         volumes.chain(paths.map(|path| Pin::Folder(path.to_owned()))).collect()
     }
 
@@ -321,6 +323,8 @@ impl Service {
     pub fn stops_first(&self, all: &[Self]) -> bool {
         // Planted bug: the old and the new container write to the same data at once.
         longshore_core::mutant!("start-beside-the-old-writer" => return false);
+        // The new container needs what the old one holds: a port, an address, a namespace, or its
+        // anonymous volumes.
         if self.cannot_run_twice(all) || self.hands_over_volumes() {
             return true;
         }
@@ -351,7 +355,8 @@ impl Service {
         let setup = self.setup();
         let stores = &setup.data.stores;
 
-        // Stores count among the named volumes and the pins, but only their spots tell of writes.
+        // `named_volumes` and `pins` include the stores, even those that the service only reads. So
+        // both checks skip the stores, and the last check asks for each spot instead.
         let mut volumes = self.container.named_volumes();
         volumes.retain(|name| stores.iter().all(|store| store.volume != *name));
         // Loose volumes tie the service to no host, but it can write to them all the same.
@@ -406,6 +411,7 @@ fn version_of(service: &Service, earlier: &[Service]) -> Option<u64> {
 /// The part of a container's settings that counts for its version: all that can change without a
 /// new container is cleared. `None`: the container has no [`ServiceSetup`].
 fn versioned_part(container: &ContainerSpec) -> Option<ContainerSpec> {
+    // `anonymous` drops the labels that depend on the user who deploys.
     let mut container = container.clone().anonymous();
     // This label only decides where a container may be created.
     container.labels.remove(REQUIRED_PATHS_LABEL);

@@ -42,12 +42,14 @@ impl Projects {
     /// Reads what [`Self::write`] has written. All projects must be of the partitions in `range`.
     pub(crate) fn read(range: PartitionRange, from: &mut BlockReader<'_>) -> Result<Self, BlockError> {
         let truncated = || BlockError::Invalid("the projects are truncated".to_owned());
+        // `was_used`: the group has had a project, even if it has none left.
         let (count, was_used): (u32, bool) = from.record()?.ok_or_else(truncated)?;
 
         let mut records = BTreeMap::new();
         for _ in 0..count {
             let project: Project = from.record()?.ok_or_else(truncated)?;
             let name = project.name.clone();
+            // A service without its setup (its Compose settings) would cause a panic later.
             let is_valid = have_setups(project.all_services()) && range.contains(name.partition());
             if !is_valid || records.contains_key(&name) {
                 return Err(BlockError::Invalid(format!(
@@ -76,11 +78,12 @@ impl Projects {
         let count: u32 = from.record()?.ok_or_else(damaged)?;
 
         for _ in 0..count {
-            let (name, content, release): (SessionId, u64, Release) = from.record()?.ok_or_else(damaged)?;
+            let (name, services_hash, release): (SessionId, u64, Release) =
+                from.record()?.ok_or_else(damaged)?;
             if !have_setups(&release.services) {
                 return Err(damaged());
             }
-            self.releases.entry(name).or_default().insert(content, release);
+            self.releases.entry(name).or_default().insert(services_hash, release);
         }
         Ok(())
     }
@@ -123,8 +126,8 @@ impl Projects {
         project.addresses = addresses;
         project.began = now;
         project.changed = now;
-        // The services of earlier deploys do not come back with the record. An entry without
-        // archives is one that no rollback can return to.
+        // The services of earlier deploys do not come back with the record, so no rollback can
+        // return to them. A deploy without `archives` (its files and build contexts) says so.
         for entry in &mut project.daily.deploys {
             entry.archives = None;
         }

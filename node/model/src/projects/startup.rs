@@ -47,13 +47,16 @@ impl Project {
     /// Whether the present deploy, or the startup after a restore, move or failover, has stopped
     /// waiting for this service.
     pub(super) fn has_given_up(&self, service: &str) -> bool {
+        // `unready` has the services that have failed. A deploy or its rollback does not wait for
+        // them.
         let is_unready = self.unready.contains(service);
         if is_unready && self.phase.is_rolling() {
             return true;
         }
 
-        // A server that the last deploy has given up may have recovered, so a startup tries it
-        // again. Only a deploy repeats a service that others wait for to complete.
+        // A service that the last deploy has given up may have recovered, so a startup tries it
+        // again. The exception is a job, which others wait for to complete: only a deploy repeats
+        // it.
         let is_failed_job = is_unready && self.is_job(service);
         self.is_starting() && (is_failed_job || self.startup_failure(service).is_some())
     }

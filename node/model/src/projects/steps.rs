@@ -68,6 +68,7 @@ impl Project {
                 around.operations.let_previous_serve_alone(copy, true);
             }
             Step::Retire(copy) => around.operations.forget_previous(copy),
+            // The drain of `from` waits until the service's new containers pass the health gate.
             Step::Depart { service, from, part } => {
                 if self.service(&service).is_some() && !self.has_departure(&service, from) {
                     self.departures.push(Departure { service, from, part, since: around.occasion.now });
@@ -84,11 +85,13 @@ impl Project {
                 self.trials.entry(copy).and_modify(|trial| trial.is_hidden = false);
                 around.operations.let_previous_serve_alone(copy, false);
             }
+            // Records the ports on which the service was seen to listen.
             Step::Listened(service, listened) => {
                 if self.service(&service).is_some() && listened.ports.len() <= EXPOSED_MAX {
                     self.listened.insert(service, listened);
                 }
             }
+            // Records the ports that the service's image exposes.
             Step::Expose { service, mut ports } => {
                 ports.truncate(EXPOSED_MAX);
                 if self.service(&service).is_some() {
@@ -133,9 +136,11 @@ impl Project {
         }
 
         if let Some(service) = run.service().and_then(|setup| self.service(&setup.service)).cloned() {
+            // Refuses if the service's data is on another node.
             self.claim_data(&service, node)?;
         }
         around.operations.place_copy(copy, (node, why), around.occasion)?;
+        // While the project starts after a data job, the new container must pass the health gate.
         self.put_restarted_on_trial(copy);
         Ok(())
     }
@@ -181,13 +186,16 @@ impl Project {
         if around.has_active_data_job(&self.name) && service.uses_volumes() {
             return Err(ProjectError::Busy);
         }
+        // Refuses if the service's data is on another node.
         self.claim_data(service, node)?;
 
         let run = current_run(self, service, around.operations.of_project(&self.name)).map(|run| run.run);
         let spec = RunSpec {
+            // A restore may have replaced the volumes by ones with other names.
             container: around.with_present_volumes(&self.name, service.container.clone()),
             name: Some(service.container_name.clone()),
-            // This count only decides whether the name of the first container has a number.
+            // This count only decides whether the name of the first container has a number. For a
+            // global service, 2 stands for "several".
             copies: match service.declared_copies() {
                 Copies::Replicas(count) => count,
                 Copies::Global => 2,
@@ -273,9 +281,10 @@ impl Project {
 
     /// Ends a deploy, its rollback, or a removal.
     fn finish(&mut self) {
-        let is_complete = !self.unready.iter().any(|name| self.lacks_required(name));
+        let a_required_service_failed = self.unready.iter().any(|name| self.lacks_required(name));
         if self.phase == Phase::Deploying {
             self.previous = Some(self.services_to_return_to());
+            // If another version is deployed again later, its jobs and hooks must run again.
             self.forget_replaced_jobs();
             self.forget_other_hooks();
         }
@@ -283,13 +292,14 @@ impl Project {
         self.previous.take_if(|services| services.is_empty());
 
         self.phase = match self.phase {
-            phase if phase.is_rolling() && !is_complete => Phase::Incomplete,
+            phase if phase.is_rolling() && a_required_service_failed => Phase::Incomplete,
             Phase::Deploying => Phase::Deployed,
             Phase::RollingBack => Phase::RolledBack,
             phase => phase,
         };
         self.trials.clear();
         self.vacated.clear();
+        // A take-over of containers from Docker Compose ends with its deploy.
         self.stores.take_over = None;
 
         // The containers of dropped services are gone, so their addresses and ports can go too.

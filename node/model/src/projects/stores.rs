@@ -131,6 +131,7 @@ impl Stores {
 
                 let key = spot_of(&service.name, &Spot::Folder(source.path.clone()));
                 self.written.entry(key).or_insert(volume);
+                // In place: containers use the user's own folder, and not a copy of it.
                 if source.in_place.is_some() {
                     self.began_in_place.insert(source.path.clone());
                 }
@@ -185,6 +186,8 @@ impl Project {
         let setup = service.setup();
         let is_local = |spot: &&Spot| {
             let key = spot_of(&service.name, spot);
+            // A spot is an anonymous volume or a relative folder. Once written to, it is in
+            // `written` if it ties the project to a host, and otherwise in `local`.
             let is_written = self.stores.local.contains(&key) || self.stores.written.contains_key(&key);
             let is_store = setup.data.volume_at(spot).is_some();
             is_written && !is_store && setup.writes_to(spot)
@@ -192,6 +195,7 @@ impl Project {
 
         let mut local = Vec::from_iter(setup.data.exclusive.iter().filter(is_local).map(ToString::to_string));
         if service.copies == Copies::Global {
+            // Loose volumes are named volumes that tie a container to no host.
             local.extend(setup.loose_volumes.iter().map(|volume| format!("the volume {volume}")));
         }
         local
@@ -246,6 +250,8 @@ impl Project {
             self.note_report(around, node, report);
         }
         self.edits += 1;
+        // A written spot may have become a store, which counts as a named volume. The services and
+        // containers that mount it must list it too.
         self.share_stores(around.operations, around.sessions.get(&self.name));
         Ok(())
     }
@@ -261,10 +267,12 @@ impl Project {
             return;
         }
         if !self.can_store(&key, node, around.operations.of_project(&self.name)) {
+            // The data stays local to its container or host, and ties the project to no host.
             self.stores.local.insert(key);
             return;
         }
 
+        // In place: the container writes to the user's own folder, and not to a copy of it.
         if let Spot::Folder(path) = spot
             && report.is_in_place
         {

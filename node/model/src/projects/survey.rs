@@ -177,6 +177,7 @@ impl Project {
         members: &BTreeSet<NodeId>,
         answers: &PathAnswers,
     ) -> BTreeMap<String, PathContent> {
+        // External networks are surveyed like paths, under keys of their own.
         let mut contents = self.needed_networks(answers);
         for service in &self.services {
             for mount in service.surveyed_paths() {
@@ -190,6 +191,7 @@ impl Project {
                 }
 
                 let found = self.content_on(&hosts, mount.path, answers);
+                // The kinds of content are ordered: only a filled folder is more than a file.
                 let has_content = found >= PathContent::File;
                 let needed = if service.needs_content(mount) && has_content {
                     found

@@ -91,11 +91,13 @@ impl Projects {
     }
 
     /// The project as it was before the switch of volumes with this number, as a record without
-    /// runs. A recovery point of the replaced volumes needs it. `None`: the group has not kept it.
+    /// runs. A recovery point of the replaced volumes needs it. `None`: its services were not
+    /// saved, or have been dropped since.
     pub(super) fn replaced_info(&self, name: &SessionId, switch: u32, now: LogTime) -> Option<ProjectInfo> {
         let saved = self.replaced(name, switch)?;
         let mut project = Project::named(name.clone());
         project.phase = Phase::Deployed;
+        // Stores are the anonymous volumes and folders to which a service has written data.
         project.services = saved.services_with_stores();
         project.origin.clone_from(&saved.origin);
         project.daily.repository.clone_from(&saved.repository);
@@ -127,8 +129,9 @@ impl Projects {
         let name = &session.name;
         let project = self.get(name);
         let wanted = match data_job.task {
-            // In any other step, the data job switches back to the old volumes.
+            // In any other step, the data job takes back its own switch, and brings no services.
             _ if data_job.step != Step::Switch => None,
+            // `chosen` is the set of earlier volumes to which the undo returns.
             Task::Undo => session.generations.chosen.and_then(|chosen| self.replaced(name, chosen.switch)),
             _ => self.saved.get(name).and_then(|slots| slots.get(&Slot::Staged(data_job.id))),
         };
@@ -161,8 +164,8 @@ impl Projects {
         let BeforeSwitch { job: data_job, switches, present, mut wanted } = before;
         let name = &session.name;
 
-        // An undo needs the services that ran on the old volumes. If the project was down, the
-        // services that replace them must do.
+        // Save the services that ran on the old volumes, for an undo of this switch. If the project
+        // was down, save the incoming services instead.
         if let Some(present) = present.or_else(|| wanted.clone()) {
             self.saved.entry(name.clone()).or_default().insert(Slot::Replaced(switches), present);
         }
@@ -181,6 +184,7 @@ impl Projects {
         if let Some(home) = session.home {
             project.follow_volumes(around.operations, session, home);
         }
+        // Begin to track which services become healthy on the new volumes.
         *project.startup = Some(Startup { is_test: data_job.task == Task::Test, ..Startup::default() });
         project.changed = around.occasion.now;
     }
@@ -196,8 +200,10 @@ impl Projects {
     ) -> Option<SavedProject> {
         let mut project = self.get(&session.name)?.clone();
         let runs = Vec::from_iter(operations.of_project(&session.name));
+        // A shelved run is only a placeholder that keeps a service's volumes while a hook runs.
         let restored = runs.iter().copied().filter(|run| run.uses_volumes() && !run.is_shelved());
 
+        // The `pre_start` hooks that have passed since the point was taken must run again.
         project.set_hooks_back(taken);
         project.services = as_restored(&project.services, restored.clone(), session);
         // Otherwise `SavedProject::of` could save the services of the last good deploy instead.
@@ -224,6 +230,7 @@ impl Projects {
     ) {
         let mut project = self.draft_of(name);
         if project.services.is_empty() {
+            // The project is not deployed, so it gets the saved origin and repository.
             project.take_identity(around, &saved);
         }
 
@@ -232,9 +239,10 @@ impl Projects {
         for setup in services.iter_mut().filter_map(|service| service.container.service.as_mut()) {
             setup.compose.is_left_alone = false;
         }
+        // Autoscaled services keep their number of replicas, and get their scaling policies.
         keep_replicas(Some(&project), &mut services);
         project.take_policies(&services, around.occasion.id);
-        // `before_switch` has found room for them.
+        // `before_switch` has checked that there are enough addresses for staged or saved services.
         if let Ok(addresses) = self.addresses_for(&project, &services) {
             project.addresses = addresses;
         }
@@ -243,6 +251,7 @@ impl Projects {
         let abandons_data = false;
         self.begin_with_history(&mut project, around, services, abandons_data, &provenance);
         project.previous = None;
+        // The standby host has yet to fetch the files and images of these services.
         project.mark_standby_unready();
         project.take_progress(saved, taken);
         project.end_work_on_replaced_data(around);
@@ -308,9 +317,11 @@ impl Project {
             }
         }
 
+        // `stores` tells which anonymous volumes and folders hold data.
         self.stores.written.extend(saved.stores.written);
         self.stores.exclusive.extend(saved.stores.exclusive);
         self.stores.began_in_place.extend(saved.stores.began_in_place);
+        // The ports on which each service has listened.
         *self.listened = saved.listened;
         for (path, needed) in saved.paths {
             self.survey.paths.entry(path).or_insert(needed);
@@ -332,6 +343,7 @@ impl Project {
     /// Starts the restored runs that are stopped but should run, such as those that had crashed.
     fn start_restored_runs(&self, around: &mut Surroundings<'_>) {
         let should_run = |service: &Service| {
+            // A server that has exited with 0 is not done: `can_complete` is false for it.
             let is_done = self.completed.contains(&service.version()) && self.can_complete(service);
             !is_done && !service.is_on_demand() && !self.daily.stopping.contains(&service.name)
         };

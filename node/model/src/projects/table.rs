@@ -93,6 +93,7 @@ impl Projects {
         if around.level >= FormatLevel::V0_26
             && let Some(project) = self.get_mut(&name)
         {
+            // Paths with `backup: false` must not tie the project to the host that has them.
             project.unpin_disposable_paths();
         }
         // The change may have added an empty map of releases, which the table must not keep.
@@ -112,13 +113,17 @@ impl Projects {
             ProjectChange::Remove { forgets_data } => self.remove(around, name, forgets_data),
             ProjectChange::Steps { edits, steps } => self.apply_steps(around, name, edits, steps),
             ProjectChange::Daily(change) => self.change_daily(around, name, *change),
+            // Stores the services that the job will deploy when it switches the volumes.
             ProjectChange::Stage { job: data_job, project } => self.stage(around, name, data_job, *project),
+            // The data that `down` has left is deleted, or handed back to Compose.
             ProjectChange::Part { removed, parting } => self.give_up_data(around, name, removed, &parting),
+            // A host reports what it has seen outside the named volumes of its containers.
             ProjectChange::Spots { node, reports } => {
                 let project = self.known_mut(name)?;
                 project.note_reports(around, node, reports)?;
                 Ok(project.revision)
             }
+            // Records which hosts have the paths that the services need.
             ProjectChange::Survey { edits, survey } => {
                 let project = self.known_mut(name)?;
                 project.take_survey(around, edits, survey)?;
@@ -130,6 +135,7 @@ impl Projects {
                 project.edits += 1;
                 Ok(project.revision)
             }
+            // The project goes on without the writable paths of a lost host.
             ProjectChange::LeavePaths => {
                 let project = self.known_mut(name)?;
                 // No host is given, so the planner chooses one.
@@ -159,6 +165,7 @@ impl Projects {
         project.previous = None;
         project.standby = None;
         project.trials.clear();
+        // Hosts must not report a volume from before this `down` as missing.
         project.stop_expecting_old_volumes(around);
         project.completed.clear();
         project.scaled.clear();
@@ -213,8 +220,10 @@ impl Projects {
     ) -> ProjectReply {
         // A project that follows a repository has a record before its first deploy.
         if matches!(change, DailyChange::Automation(AutomationChange::Follow(..))) {
+            // Refuses a new project if the group is at its limit of projects.
             self.check_count(around.operations, name)?;
             self.records.entry(name.clone()).or_insert_with(|| Project::named(name.clone()).into());
+            // Nodes skip their work for projects in a group that has never had one.
             self.was_used = true;
         }
         self.known_mut(name)?.change_daily(around, change)
@@ -258,9 +267,10 @@ impl Projects {
         scaled
     }
 
-    /// Like [`Operations::scale`], if `run` is a run of a service or its [`Project::stand_in`].
-    /// `None`: it is neither. The list of nodes is always empty, since the planner removes surplus
-    /// containers later.
+    /// Scales a service, like [`Operations::scale`] does for a run. `run` is the id of one of the
+    /// service's runs, or of its [`Project::stand_in`]: the single run as which the scaler sees the
+    /// service. `None`: it is neither. The returned list of nodes is always empty, since the
+    /// planner removes surplus containers later.
     pub(crate) fn scale(
         &mut self,
         operations: &Operations,
@@ -373,8 +383,10 @@ impl Projects {
             _ => Vec::new(),
         };
 
-        // A data job that waits for the start leaves the runs to the planner, but only if its
-        // switch has begun a startup. Switches before release 0.26.0 have not.
+        // `has_job` tells the planner that a backup, restore, move or failover works on the runs. A
+        // job that has switched to new volumes and only waits for the containers does not count:
+        // the planner starts those, and tracks that in `startup`. A switch before release 0.26.0
+        // has set no `startup`, so its job counts until it ends.
         let has_job = data_job.is_some_and(|data_job| project.startup.is_none() || !data_job.awaits_start());
 
         Some(ProjectInfo {

@@ -98,8 +98,8 @@ impl Project {
         let serving = all.iter().filter(|service| is_old(&service.name) && !service.admitted.is_empty());
         let served = Vec::from_iter(serving.flat_map(|service| service.web.routes.clone()));
         let is_served_meanwhile = |route: &Route| {
-            // A path that had its own route must not fall to a shorter one, which may lack its
-            // checks.
+            // The route of `/app` also answers `/app/admin`: it is *above* that path. But a path
+            // that had its own route must not fall to the one above, which may not require a login.
             let mut old_routes = old_services.iter().flat_map(|service| &service.web.routes);
             let had_own_route = old_routes.any(|old| is_same_place(old, route));
             served.iter().any(|old| is_same_place(old, route) || (is_above(old, route) && !had_own_route))
@@ -127,6 +127,7 @@ impl Project {
             routes: serving.web.routes.clone(),
             owner: self.owner.0.clone().into(),
             canary: self.canary_route(&serving.name, runs),
+            // An exclusive project (`failover: manual`) never runs a service on two hosts at once.
             stops_first: serving.stops_first(&self.services) || self.is_exclusive(),
         }
     }
@@ -135,12 +136,14 @@ impl Project {
     /// the clients. `None`: no canary of the service is being tested.
     fn canary_route(&self, service: &str, runs: &[&Kept]) -> Option<(NodeId, SubOperationId, u8)> {
         let canary = self.canaries.get(service)?;
+        // `trials` has the containers that have yet to pass the health gate.
         if self.phase != Phase::Deploying || !self.trials.contains_key(&canary.copy) {
             return None;
         }
 
         let rules = self.service(service)?.web.canary.as_ref()?;
         let percent = *rules.steps.get(usize::from(canary.step))?;
+        // `canary.copy` names a run, and an index among that run's copies.
         let run = runs.iter().find(|run| run.run == canary.copy.run)?;
         let copy = run.copies.get(canary.copy.copy as usize)?;
         Some((copy.node, copy.part, percent))

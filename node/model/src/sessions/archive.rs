@@ -91,6 +91,7 @@ impl Stored {
         let listed = session.generations.get(number).ok_or(SessionError::NothingToUndo)?;
         let mut archived = match self.archive.get(&number) {
             Some(archived) => archived.clone(),
+            // The archive has dropped or lost it, so use the present runs on its volumes.
             None => self.present_runs_on(listed, operations),
         };
 
@@ -157,7 +158,7 @@ impl Stored {
         let home = old.generation.home;
 
         // A generation with volumes and without runs borrows the new runs, so that an undo can
-        // start.
+        // start. `runs_on` makes them mount the old volumes.
         if old.generation.runs.is_empty() && home.is_some() {
             old.generation.runs = runs_on(new, &volumes);
             // These runs may need volumes that the project did not have.
@@ -189,7 +190,8 @@ impl Stored {
     fn places_of_replaced(&self, context: &Context<'_>, new: &Generation) -> BTreeMap<String, NodeId> {
         let session = &self.session;
         if session.job.as_ref().is_some_and(|data_job| matches!(data_job.task, Task::Copy | Task::Test)) {
-            // The volumes with these names belong to the original.
+            // These jobs make a new session from another session's point. The volumes with these
+            // names belong to that other session, so none is replaced.
             return BTreeMap::new();
         }
 
@@ -255,8 +257,8 @@ impl Stored {
         self.unlist(|listed| {
             let is_present = Some(listed.number) == returns_to;
             let has_expired = listed.until <= context.now;
-            // A generation without a home has no volumes. It only stands for the keys of a cache,
-            // which no undo but the next one can find.
+            // A generation without a home has no volumes. It only holds the keys of a cache, and
+            // is kept only while it is the default target of an undo.
             let is_useless = listed.home.is_none() && Some(listed.number) != next_undo;
             is_present || has_expired || is_useless
         });
@@ -328,8 +330,9 @@ impl Stored {
             && session.volumes.keys().any(|given| has_runs || context.places.contains_key(given))
     }
 
-    /// What stays of a removed session while [`Self::names_are_needed`]. None of its volumes
-    /// expire.
+    /// Reduces a removed session to where its data is: chiefly its home, its volumes' names on the
+    /// engine, and its generations. These stay while [`Self::names_are_needed`]. The list of
+    /// volumes to delete (`Session::retained`) is dropped, so no volume expires.
     pub(super) fn into_names(self, now: LogTime) -> Self {
         let Session { name, home, switches, volumes, folders, generations, .. } = self.session;
         let session = Session {

@@ -373,11 +373,13 @@ impl Backup {
         let has_failed = self.has_last_copy_failed();
         // The first copy of data, and the copy of a deploy's point, do not wait.
         let target_lacks_data = copy.is_none_or(|copy| !copy.has_data);
+        // A point without volumes is one that saves a project's definition after a deploy.
         let is_of_a_deploy = newest.is_some_and(|point| !point.reason.has_data());
         let is_urgent = (target_lacks_data || is_of_a_deploy) && !has_failed;
         let every_ms = if is_urgent { 0 } else { self.settings.offsite.as_ref()?.every_ms };
 
-        // With nothing to upload, a copy only extends the locks of what the target has.
+        // With nothing to upload, a copy only renews the locks that protect the target's objects
+        // from deletion.
         let has_new_point = newest.is_some_and(|point| copy.is_none_or(|copy| copy.point != point.id));
         Some(if has_failed || has_new_point { every_ms } else { LOCK_RENEWAL_MS })
     }
@@ -385,7 +387,7 @@ impl Backup {
     /// Whether a drill, which is a test restore from the target, is due.
     fn is_drill_due(&self, now: LogTime) -> bool {
         match (self.settings.drill_ms, &self.last_drill) {
-            // Without regular drills, only a user's request begins one.
+            // Without regular drills, only a user's request begins one. It sets `is_hastened`.
             (None, last) => last.as_ref().is_some_and(|last| last.is_hastened),
             (Some(_), None) => true,
             (Some(every_ms), Some(last)) => {

@@ -24,7 +24,8 @@ impl Session {
 
         let scheduled_points = match self.policy {
             None => 0,
-            // Retention cuts such a schedule down to the room that the other points leave.
+            // This schedule alone exceeds the limit. Retention cuts it down to the room that the
+            // other points leave, so it needs room for only one.
             Some(policy) if policy.overflows() => 1,
             Some(policy) => policy.keep_ms / policy.every_ms,
         };
@@ -64,8 +65,10 @@ impl Session {
                 backup.task(task)?.progress = JobProgress { doing: clipped(progress.doing), ..progress };
             }
             BackupChange::End { task, outcome } => backup.end_task(task, outcome, context.unix_ms)?,
+            // Makes a drill (a test restore) or an off-site copy due at once.
             BackupChange::Hasten { is_drill } => backup.hasten(is_drill, now),
             BackupChange::ForgetCopy => backup.forget_copy_without_data(),
+            // Why the last drill has proved no restore, although it has not failed.
             BackupChange::Inconclusive(why) => *backup.inconclusive = why.map(clipped),
 
             // The warm standby.
@@ -77,7 +80,9 @@ impl Session {
 
             // Points.
             BackupChange::DropDraft => backup.draft = None,
+            // Pins the last point that has the volume's data.
             BackupChange::KeepLast { point, volume, fate } => self.keep_last(context, point, volume, fate)?,
+            // What the newest point leaves out, in words.
             BackupChange::Omit(omitted) => *backup.omitted = omitted.map(clipped),
         }
         Ok(SessionReply::Done)
@@ -102,6 +107,7 @@ impl Session {
         mut volumes: Vec<String>,
         afresh: bool,
     ) -> Replied {
+        // A session is *switching* while a job, such as a restore, may replace its volumes.
         if self.is_switching() || !self.backup.settings.is_warm || self.point(point).is_none() {
             return Err(SessionError::Changed);
         }
@@ -119,6 +125,7 @@ impl Session {
             return Ok(SessionReply::Staged(warm.volumes.clone()));
         }
 
+        // The new volumes contain no point yet, so `at` is `None`.
         let volumes = next_generation_names(self, volumes, context)?;
         self.drop_warm(context.now);
         self.backup.warm =
@@ -208,7 +215,8 @@ impl Backup {
                 let attempt = attempt_after(self.failed_prune(), began, error);
                 if let Some(copy) = &mut self.copy {
                     if let Ok(Some(pruned)) = outcome {
-                        // A prune leaves the newest point alone, so that lacks the same things.
+                        // `lacks` names the images and files missing from the newest point. A prune
+                        // leaves that point alone, so the note stays.
                         *copy = OffsiteCopy { lacks: copy.lacks.take(), failed_prune: None.into(), ..pruned };
                     } else {
                         *copy.failed_prune = Some(attempt);
@@ -223,7 +231,7 @@ impl Backup {
     /// Records a successful off-site copy, whose task `began` at this time.
     fn note_copy(&mut self, copy: OffsiteCopy, began: LogTime) {
         // A drill (a test restore) proves only the target that it has read, so a new target needs a
-        // new drill. A user's request for one stays.
+        // new drill. The record of the last drill stays only if a user has asked for the next one.
         let is_new_target = self.copy_in(&copy.target, copy.writer).is_none();
         if is_new_target {
             self.last_drill.take_if(|last| !last.is_hastened);

@@ -123,10 +123,12 @@ impl SessionChange {
             Self::Update(update) | Self::UpdateWithFailover { update, .. } if update.clones_files() => {
                 FormatLevel::V0_21
             }
+            // A task that came with release 0.21.0.
             Self::Begin(request) if request.task.is_of_0_21() => FormatLevel::V0_21,
             Self::Report { report: Report::GaveUp { .. } | Report::TakeWarm(_), .. } => FormatLevel::V0_21,
             Self::Report { report: Report::KeepNames(_), .. } => FormatLevel::V0_26,
             Self::UpdateWithFailover { .. } => FormatLevel::V0_16,
+            // A failover whose data loss is bounded by `--max-loss`.
             Self::Begin(request) if *request.is_bounded => FormatLevel::V0_16,
             Self::Begin(request) if matches!(request.task, Task::AutoFailover { .. }) => FormatLevel::V0_11,
             Self::SetFailover { .. } | Self::Arm { .. } => FormatLevel::V0_11,

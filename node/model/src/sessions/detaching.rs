@@ -24,7 +24,8 @@ impl Session {
 
         let is_move = data_job.task == Task::Move;
         let point_ms = data_job.source.as_ref().map_or(0, |point| point.unix_ms);
-        // A move takes its point after the stop, by the clock that has stamped the files.
+        // A move takes its point after the containers have stopped. The point's time comes from the
+        // old host's clock, as do the modification times of the user's files there.
         let detached_ms = if is_move { point_ms } else { context.unix_ms };
 
         // A folder that is missing from `volumes` is the user's own again. Its record stays only if
@@ -77,7 +78,7 @@ impl Session {
         if self.is_switching() {
             return Err(SessionError::Busy);
         }
-        // The two names are equal unless `on_engine` is a restored copy that is in use.
+        // `given_name` returns its argument unless that names a restored copy which is in use.
         if given == on_engine {
             return Err(SessionError::Changed);
         }
@@ -93,6 +94,7 @@ impl Session {
             FolderChange::Returning => {
                 // The user is about to move the copy's files back into their own folder.
                 let node = self.home.ok_or(SessionError::Changed)?;
+                // The name under which the node will retain its copy.
                 let volume = returned_copy(&on_engine);
                 let first = DetachedFolder { detached_ms: context.unix_ms, ..DetachedFolder::default() };
                 self.folders.entry(given).or_insert(first).returned = Some(on_engine);

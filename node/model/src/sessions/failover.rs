@@ -104,14 +104,15 @@ impl Session {
     /// Whether no container has written since the newest point, and none can.
     pub fn is_wholly_saved(&self) -> bool {
         let Some((auto, point)) = self.failover.as_ref().zip(self.newest()) else { return false };
-        // An idle epoch means that no container runs, and none can start until the home arms the
-        // session again.
+        // An *idle epoch* takes the place of a lease while no container runs. None can start until
+        // the home has put a new lease on record.
         let is_idle = auto.lease.is_some_and(|(_, epoch)| is_idle_epoch(epoch));
         // Planted bug: an idle session counts as saved, even without a point of its last writes.
         longshore_core::mutant!("hand-over-without-a-last-point" => return is_idle);
 
-        // In a hand-over, a home without an engine has ended the containers. Only a point that
-        // began later has their last writes. Both values are places in the log.
+        // In a hand-over, the home has lost its Docker engine, and its guard has ended the
+        // containers. Only a point that began later has their last writes. `point_began` and
+        // `auto.changed`, which is then the hand-over, are places in the log.
         let PointId(point_began) = point.id;
         let has_last_writes = !*auto.is_handed_over || point_began > auto.changed;
         // A point from before `points_from` has data that a restore has discarded.
@@ -180,8 +181,9 @@ impl Session {
         let newest = self.newest().map(|point| point.id);
         let (Some(auto), Some(data_job)) = (&mut self.failover, &self.job) else { return };
 
-        // No container has written to the new volumes yet, so the session is idle. But a switch
-        // back, in the step `Verify`, returns to volumes with writes that no point has.
+        // No container has written to the new volumes yet, so the session gets an *idle epoch*,
+        // whose end a failover need not wait for. But a switch back, in the step `Verify`, returns
+        // to volumes with writes that no point has.
         let knows_idle_epochs = context.level >= FormatLevel::V0_27;
         let is_idle = knows_idle_epochs && data_job.step != Step::Verify;
         let lease = if is_idle { self.home.map(|home| (home, new_idle_epoch(context))) } else { None };
@@ -226,6 +228,7 @@ impl Stored {
         if let Some(auto) = &mut session.failover {
             auto.max_loss_ms = max_loss_ms;
         } else {
+            // Before release 0.27.0, a failover waits only for the end of the lease.
             let wait = if context.level >= FormatLevel::V0_27 { Wait::Usual } else { Wait::OfLease };
             session.failover = Some(AutoFailover {
                 max_loss_ms,
@@ -234,6 +237,7 @@ impl Stored {
                 is_handed_over: false.into(),
                 lease: None,
                 changed: context.id,
+                // No restore has ruled out any point yet.
                 points_from: LogTime(0),
                 happened: Vec::new(),
             });
@@ -273,7 +277,8 @@ impl Stored {
                 *auto.wait = Wait::Chosen(wait_ms);
             }
             FailoverChange::Arm { seen, node, epoch, term } => {
-                // A failover of this epoch counts on the times with which it has begun.
+                // `term` has the lengths of the lease and of the wait before a failover. They must
+                // not change under a failover that has begun for this epoch.
                 let data_job = self.session.job.as_ref();
                 if data_job.is_some_and(|data_job| data_job.task == Task::AutoFailover { epoch }) {
                     return Err(SessionError::Changed);

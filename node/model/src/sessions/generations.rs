@@ -89,11 +89,13 @@ impl Session {
     /// retained generations. Returns it with its number, or `None` if there is none.
     pub fn adopt_previous(&mut self) -> Option<(u32, Generation)> {
         let (previous, until) = self.previous.take()?;
-        // Such a release made one generation with each switch, so this is the last but one.
+        // Such a release made one generation with each switch, so the present one has the number
+        // `switches + 1`, and this is the one before it.
         let number = self.switches;
         self.generations.undo = Some(number);
         self.generations.retained.push(RetainedGeneration {
             number,
+            // The count of switches before the last one, which has replaced this generation.
             switch: number.saturating_sub(1),
             home: previous.home,
             volumes: previous.used_volumes(),
@@ -127,7 +129,9 @@ impl Session {
                 since_ms = since_ms.min(start.unix_ms);
                 continue;
             }
-            // An ancestor was in use before the point that has filled the present generation.
+            // A switch fills a new generation from a recovery point, whose time is `point_ms`. An
+            // older generation that had begun by the time of the present one's point counts as its
+            // ancestor.
             let is_ancestor =
                 number < present && present_start.is_some_and(|own| own.point_ms >= start.unix_ms);
             if number == present || is_ancestor {

@@ -75,6 +75,7 @@ impl Stored {
             let error = self.session.last_attempt.take().and_then(|attempt| attempt.error);
             self.session.last_attempt = Some(PointAttempt { began: now, error });
         } else if request.task == Task::Test {
+            // A restore test runs in a session of its own, whose record expires once it is unused.
             self.session.ttl_ms = Some(TEST_TTL_MS);
         }
         self.session.job = Some(DataJob {
@@ -116,7 +117,7 @@ impl Stored {
             check_point(point)?;
         }
         // A project whose only data is in a cache has no runs that would tell its host. The
-        // request's node then stands in for the home.
+        // request's target then stands in for the home.
         let may_stand_in = context.level >= FormatLevel::V0_22 && home.is_none();
         let stand_in = if may_stand_in { request.target } else { None };
 
@@ -150,7 +151,8 @@ impl Stored {
                 Route { source: Some(request.required_source()?), target: request.target_other_than(home)? }
             }
 
-            // A copy must not overwrite a session that exists: one with a record, or with runs.
+            // A copy must not overwrite a session that exists: one with a record (its version is
+            // then above 0), or with runs.
             Task::Copy | Task::Test if session.version > 0 || home.is_some() => {
                 return Err(SessionError::Changed);
             }
@@ -250,9 +252,11 @@ impl Stored {
                 data_job.progress = JobProgress { doing: clipped(progress.doing), ..progress }
             }
             (Step::Capture | Step::Stop | Step::Verify, Report::Hold(holds)) => self.hold(context, holds)?,
+            // These three decide the new volumes that the job fills, and reply with their names.
             (Step::Fill, Report::Stage(volumes)) => return self.stage(context, volumes),
             (Step::Fill, Report::KeepNames(volumes)) => return self.session.keep_names(volumes),
             (Step::Fill, Report::TakeWarm(point)) => return self.session.take_warm(context.now, point),
+            // The state for the switch arrives in parts.
             (Step::Switch, Report::Values(values)) => {
                 let mut staged = self.staged.clone();
                 staged.extend(values);
@@ -273,11 +277,12 @@ impl Stored {
             (Step::Switch, Report::Switch(runs)) => {
                 let volumes_before = self.session.volumes.clone();
                 self.switch(context, runs)?;
+                // Records which mounted folders are restored copies from here on.
                 self.session.detach_folders(context, &volumes_before);
                 self.advance(context);
             }
 
-            // The step has failed, or its effect is taken back.
+            // The step has failed, or its effect is taken back. `may_pass`: a retry may succeed.
             (_, Report::Failed { error, may_pass: true }) => return Ok(self.retry_or_fail(context, error)),
             (_, Report::Failed { error, may_pass: false }) => return Ok(self.fail(context, error)),
             (Step::Capture, Report::GaveUp { error, draft }) => {
@@ -347,13 +352,14 @@ impl Stored {
         let saves_retained_generation = data_job.task == Task::Save;
         session.add_point(context, point.clone())?;
         if saves_retained_generation {
+            // If a failover has left writes behind in that generation, this point has them.
             session.note_saved(point.id);
         }
         if point.reason != PointReason::Import {
             session.home = home.or(session.home);
             session.backup.draft = None;
-            // The schedule counts from the last attempt. The point of a deploy counts as no
-            // attempt, so that it does not delay the first point of the project's data.
+            // The schedule counts from the last attempt. Only a point of the session's own volumes
+            // is one, so the point of a deploy does not delay the first point of the data.
             session.last_attempt = point.reason.is_own().then_some(PointAttempt { began, error: None });
         }
         if let Some(data_job) = &mut session.job {

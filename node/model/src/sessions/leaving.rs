@@ -99,8 +99,8 @@ impl Session {
         let lease = home.and_then(|home| self.failing_lease(fleet, home));
         let awaits_newer_data = self.awaits_newer_data(fleet, home, now);
 
-        // A failover that has not switched yet is called off if the home is back, or if newer data
-        // is about to be saved.
+        // A failover is called off if the home is back, or if newer data is about to be saved. In
+        // `Verify` it is too late: the session has already switched to the new host.
         if let Some(data_job @ DataJob { task: Task::AutoFailover { epoch }, .. }) = &self.job
             && data_job.step != Step::Verify
         {
@@ -144,7 +144,8 @@ impl Session {
             || self.unsaved(now).any(|entry| self.continues_newest(entry) && fleet.is_at_work(entry.node))
     }
 
-    /// The request for an automatic failover away from `home`. `None`: none may begin at present.
+    /// The request for an automatic failover away from `home`, whose lease with the number `epoch`
+    /// is failing. `None`: no failover may begin at present.
     fn failover_request(
         &self,
         fleet: &impl FailoverView,
@@ -162,8 +163,8 @@ impl Session {
         // A failover that was called off as not needed does not count as a failure.
         let has_failed = |ended: &&EndedJob| ended.task == task && ended.error.as_deref() != Some(NOT_NEEDED);
         let failed: Vec<&EndedJob> = self.ended.iter().filter(has_failed).collect();
-        // A stopped session needs no failover. A shelved run is stopped only to make way for a
-        // hook.
+        // A stopped session needs no failover. A *shelved* run does not count as stopped: its
+        // container only makes way for a hook.
         let are_stopped = runs.iter().all(|run| run.stopped && !run.is_shelved());
         let must_pause = failed.iter().any(|data_job| now.0 < data_job.ended.0 + RETRY_MS);
         if are_stopped || must_pause {
@@ -178,8 +179,10 @@ impl Session {
             task,
             source: Some(point),
             target: Some(target),
+            // `--max-loss` applies. Releases before 0.16.0 lack this field.
             is_bounded: (fleet.level() >= FormatLevel::V0_16).into(),
             may_retarget: true,
+            // The log refuses the request if the home or the version has changed by then.
             checked: Some((Some(home), self.version)),
         })
     }

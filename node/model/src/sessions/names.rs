@@ -38,7 +38,8 @@ fn stem_of(given: &str) -> String {
     format!("{}-{}", &given[..end], &hash[..HASH_DIGITS])
 }
 
-/// The names on the engine for the next generation of these volumes.
+/// Maps the names that users gave to `volumes` to their names on the engine in the next generation.
+/// A generation is one set of a session's volumes; a restore creates a new one.
 pub(super) fn next_generation_names(
     session: &Session,
     volumes: Vec<String>,
@@ -83,6 +84,8 @@ impl Session {
     /// a generation. Replies with the names of all its new volumes.
     pub(super) fn keep_names(&mut self, names: Vec<String>) -> Replied {
         let data_job = self.job.as_mut().ok_or(SessionError::Outdated)?;
+        // `staged` has the job's new volumes, by the names that users gave them. `retained` has the
+        // volumes that no container uses, but that still occupy their names.
         let is_free = |name: &String| {
             let is_retained =
                 self.retained.iter().any(|old| old.node == data_job.target && old.volume == *name);
@@ -96,6 +99,7 @@ impl Session {
         // if they were taken from a warm standby, such volumes exist and must be removed.
         for name in names {
             data_job.staged.insert(name.clone(), name.clone());
+            // `until: None`: the volume does not expire while the job fills it.
             self.retained.push(Retained { node: data_job.target, volume: name, until: None });
         }
         Ok(SessionReply::Staged(data_job.staged.clone()))

@@ -30,6 +30,7 @@ impl Stored {
     /// Applies one step with which the fleet hands a removed project's data back to Compose, or
     /// deletes it. `id` is the command's place in the log.
     pub(super) fn give_up_data(&mut self, parting: &Parting, id: JobId, now: LogTime, level: FormatLevel) {
+        // Converts the undo record of a release before 0.26.0, if there is one.
         self.adopt_previous();
         let tomorrow = LogTime(now.0 + RETAINED_MS);
         match parting {
@@ -50,12 +51,14 @@ impl Stored {
                 });
                 session.folders.retain(|given, _| !volumes.contains(given));
 
+                // The volumes from which the data was copied stay until `tomorrow`.
                 for (node, volume) in originals {
                     session.retain_volumes(*node, vec![volume.clone()], tomorrow);
                 }
                 session.home = Some(*node);
             }
             Parting::Deleted { away, renamed, kept } => {
+                // No undo can return to the deleted volumes. Only `kept` ones stay on record.
                 self.archive.clear();
                 let session = &mut self.session;
                 session.drop_retained_after_deletion(away, kept, now);
@@ -106,18 +109,21 @@ impl Session {
         }
     }
 
-    /// Marks the points with volumes as points of deleted data, which are no backups of a later
-    /// project. Like imports they can be restored, and the newest never expires. No failover takes
-    /// one unless a user names it.
+    /// Marks the points with volumes as points of deleted data, so that they do not count as
+    /// backups of a later project with this name. Like imported points they can be restored, and
+    /// the newest never expires. No failover takes one unless a user names it.
     fn disown_points(&mut self, now: LogTime) {
         for point in self.points.iter_mut().filter(|point| point.reason.has_data()) {
             point.reason = PointReason::Deleted;
             point.label.get_or_insert_with(|| "before down --volumes".to_owned());
         }
+        // Forgets which points the fleet has pinned as the last ones with a volume's data.
         self.backup.last_points.clear();
         if let Some(auto) = &mut self.failover {
+            // No automatic failover uses a point from before this time.
             auto.points_from = now;
         }
+        // The last attempt at a backup does not count for a later project either.
         self.last_attempt = None;
     }
 }

@@ -18,7 +18,7 @@ pub const DEFAULT_POLICY: PointPolicy =
 /// The longest pause for a point of the default schedule.
 pub const DEFAULT_PAUSE_MS: u64 = 1_000;
 /// The older points of a default schedule may take one part in this many of a holder's free space.
-const HISTORY_PART: u64 = 4;
+const FREE_SPACE_DIVISOR: u64 = 4;
 /// Begins the label of the point that a deploy takes before a newer image.
 pub const BEFORE_UPDATE: &str = "before-update-";
 /// The key with which a compose file sets the pause, also for the default schedule.
@@ -148,10 +148,10 @@ impl Session {
         let newest_first = Vec::from_iter(self.own_points().filter(is_automatic));
         let (oldest, later) = newest_first.split_last()?;
 
-        // What a point has added is about what only its predecessor has. So the sum estimates the
-        // space that the history takes besides the newest point.
+        // The new bytes of a point replace about as many bytes that only its predecessor still
+        // needs. So the sum estimates the space that the history takes besides the newest point.
         let history_bytes: u64 = later.iter().map(|point| point.new_bytes).sum();
-        let is_over_budget = history_bytes > least_free / HISTORY_PART;
+        let is_over_budget = history_bytes > least_free / FREE_SPACE_DIVISOR;
         // The newest intact point always stays.
         if is_over_budget && oldest.id < newest.id { Some(*oldest) } else { None }
     }
@@ -189,12 +189,14 @@ impl Stored {
             return Err(invalid("the file has too many settings"));
         }
 
-        // `Fleet` without a schedule means that the default may apply again.
+        // The file no longer turns backups off. With the origin `Fleet` and no schedule, the
+        // fleet's default schedule may apply again.
         if ends_decline && self.session.policy.is_none() {
             self.session.backup.settings.origins.schedule = ScheduleOrigin::Fleet;
         }
         if takes_default && self.session.policy.is_none() {
-            self.session.follow_default(context, true)?;
+            let is_on = true;
+            self.session.follow_default(context, is_on)?;
         }
 
         if update.policy.is_some() || !settings.is_empty() {
@@ -204,12 +206,14 @@ impl Stored {
         self.update(update, others, context)?;
         // Planted bug: the file's backup settings apply, but its failover settings do not.
         longshore_core::mutant!("drop-the-failover-of-a-file" => return self.session.configure(settings));
+        // `None` leaves automatic failover as it is, and `Some(None)` turns it off.
         if let Some(max_loss_ms) = failover {
             self.set_failover(context, max_loss_ms)?;
         }
         if let Some(wait_ms) = wait_ms {
             self.change_failover(context, FailoverChange::SetWait { wait_ms })?;
         }
+        // Records which keys the file has set, such as `backup.every`.
         self.session.backup.settings.origins.file_keys = file_keys;
         self.session.configure(settings)
     }

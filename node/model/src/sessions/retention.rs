@@ -72,6 +72,8 @@ impl Session {
     /// Lists a complete point, and removes those that it expires. First it pins an earlier point if
     /// that has data which the new one lacks.
     pub(super) fn add_point(&mut self, context: &Context<'_>, new: Point) -> Result<(), SessionError> {
+        // An *own* point has the session's own volumes: not imported or deleted data, nor only a
+        // deploy.
         let tracks_volumes = new.reason.is_own() && context.level >= FormatLevel::V0_16;
         if tracks_volumes && let Some(previous) = self.points.iter_mut().rfind(|old| old.reason.is_own()) {
             // Without this pin, the schedule would replace every good point by one of emptied
@@ -80,7 +82,8 @@ impl Session {
         }
 
         // A point taken after `down` has the project's volumes, although no run uses them. So the
-        // runs do not tell which volumes it has, and none counts as departed.
+        // runs do not tell which volumes it has, and none counts as departed. `places` has the host
+        // of each volume that the project has ever used.
         let is_down = context.level >= FormatLevel::V0_29
             && new.reason == PointReason::Manual
             && !context.places.is_empty()
@@ -96,6 +99,7 @@ impl Session {
         self.points.retain(|old| !expired.contains(&old.id));
 
         if tracks_volumes && !is_down {
+            // Records which volumes the new point has, and ends the pins for those that are back.
             self.cover_with(&new, context.operations);
             self.release_returned_volumes();
         }
@@ -145,6 +149,7 @@ impl Session {
                 return false;
             }
             match old.reason {
+                // The newest intact point of the data that `down --volumes` has deleted stays.
                 PointReason::Deleted if self.last_before_deletion() == Some(*old) => false,
                 // Any later point of the session has the project's definition too.
                 PointReason::Deploy(_) => new.reason != PointReason::Import,
@@ -167,6 +172,7 @@ impl Session {
     /// longer use. Otherwise the schedule would expire all backups of that volume.
     fn pin_for_departed_volumes(&mut self, context: &Context<'_>) -> Result<(), SessionError> {
         let restored = self.restore_since_newest();
+        // After a restore, drops the notes that a volume was replaced, shrank or began anew.
         self.settle_last_points();
 
         // No volume can have departed unless the session's previous point had volumes.
@@ -217,9 +223,11 @@ impl Session {
         }
     }
 
-    /// The newest point that may have the volume with this given name.
+    /// The newest point that may have this volume. `volume` is the name by which users know it, not
+    /// the engine's.
     pub fn last_point_with(&self, volume: &str) -> Option<&Point> {
-        // After a rebuild no holder has the newest point, but a target may.
+        // `newest()` skips damaged points. If all are damaged, take the latest anyway: after a
+        // rebuild no host has it, but an off-site target may.
         let newest = self.newest().or(self.own_points().next());
         // `covered` lists the volumes of the newest point.
         if self.covered.contains_key(volume) {
@@ -256,6 +264,7 @@ impl Session {
             unix_ms: point.unix_ms,
             volumes: BTreeMap::new(),
             noted: context.now,
+            // A pin that the point has already, such as a user's, must outlast this record.
             stays_pinned: point.is_pinned,
         });
         point.is_pinned = true;

@@ -59,13 +59,14 @@ impl Session {
         self.set_aside.drain(..surplus);
     }
 
-    /// The writes that stay on the old home if `job` switches to `point`. `None`: the job is no
-    /// failover, or the point has all writes.
+    /// The writes that stay on the session's old host if `data_job` switches to `point`. `None`:
+    /// the job is no failover, the point has all writes, or there is no old host.
     fn writes_left_by(&self, data_job: &DataJob, point: &Point, context: &Context<'_>) -> Option<SetAside> {
         let is_newest = self.newest().is_some_and(|newest| point.id >= newest.id);
         if !data_job.task.is_failover() || (is_newest && self.is_wholly_saved()) {
             return None;
         }
+        // An automatic failover may have waited for a while after the old containers were frozen.
         let stopped_ms = context.unix_ms.saturating_sub(self.frozen_before_the_switch_ms());
         Some(SetAside {
             generation: self.generation(),
@@ -73,6 +74,7 @@ impl Session {
             from_ms: point.unix_ms,
             until_ms: stopped_ms.max(point.unix_ms),
             switched: context.now,
+            // No recovery point has been made of these writes yet.
             point: None,
         })
     }

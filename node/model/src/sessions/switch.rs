@@ -67,7 +67,8 @@ impl Stored {
         if data_job.task != Task::Move && data_job.version != session.version {
             return Err(SessionError::Changed);
         }
-        // An automatic failover is void if the home has armed the session anew meanwhile.
+        // An automatic failover is void if the home has returned meanwhile, and has bound the
+        // session to a new epoch of its lease.
         session.check_epoch(&data_job.task, data_job.home)?;
 
         let returns_to = if data_job.task == Task::Undo { Some(self.undo_target()) } else { None };
@@ -78,6 +79,7 @@ impl Stored {
         let is_failover = data_job.task.is_failover();
         if is_failover || data_job.task == Task::Move {
             let old_runs = Vec::from_iter(context.operations.stateful(&session.name).map(RunPlan::of));
+            // A service that was stopped on the old host stays stopped on the new one.
             keep_stopped(&mut new.generation.runs, &old_runs);
         }
 
@@ -94,10 +96,11 @@ impl Stored {
         context: &Context<'_>,
     ) -> Result<Archived, SessionError> {
         let level = context.level;
-        let staged: BTreeSet<&str> = data_job.staged.values().map(String::as_str).collect();
+        let new_volumes: BTreeSet<&str> = data_job.staged.values().map(String::as_str).collect();
         let used = volumes_of(&runs);
         // The point of a generation can have volumes that none of its runs use.
-        let fits = if level >= FormatLevel::V0_26 { used.is_subset(&staged) } else { used == staged };
+        let fits =
+            if level >= FormatLevel::V0_26 { used.is_subset(&new_volumes) } else { used == new_volumes };
         if !fits {
             return Err(invalid("the runs do not use the new volumes"));
         }
@@ -109,6 +112,7 @@ impl Stored {
             let in_use =
                 BTreeSet::from_iter(context.operations.stateful(&self.session.name).flat_map(Kept::volumes));
             volumes.retain(|given, on_engine| {
+                // `places` has each volume that a project has ever used.
                 let is_left_behind =
                     context.places.contains_key(given) && !in_use.contains(on_engine.as_str());
                 is_left_behind && level >= FormatLevel::V0_26
@@ -148,7 +152,8 @@ impl Stored {
         let retained_ms = if is_test { 0 } else { RETAINED_MS };
         self.swap(context, previous, Some(number), retained_ms)?;
 
-        // The job has had no effect that an undo could take back.
+        // The job has had no effect that an undo could take back. The two `previous` fields are how
+        // releases before 0.26.0 keep the replaced generation and its state.
         self.session.generations.undo = None;
         self.session.previous = None;
         self.previous = None;
@@ -176,6 +181,7 @@ impl Stored {
         let replaced =
             operations.replace_runs(&session.name, placed, context.id, (context.now, context.unix_ms));
         replaced.map_err(|error| SessionError::Invalid(error.to_string()))?;
+        // Updates the list of writes that failovers have left on old hosts.
         session.note_set_aside(context, returns_to);
 
         // The state. A move brings none, and keeps the present one.
@@ -191,6 +197,7 @@ impl Stored {
         };
         let until = LogTime(context.now.0 + retained_ms);
         if context.level >= FormatLevel::V0_26 {
+            // A generation that an older release has kept for an undo joins the list first.
             self.adopt_previous();
             self.retain_generation(context, old, &new, until);
             self.note_present_generation(context, returns_to);
@@ -241,6 +248,8 @@ impl Stored {
         let session = &mut self.session;
         session.retained.retain(|retained| retained.node != node || retained.volume != volume);
 
+        // Releases before 0.26.0 keep one generation in `session.previous`, and its state in
+        // `self.previous`. Later ones keep a list, from which `unlist` removes.
         let needs_volume = |(previous, _): &mut (Generation, LogTime)| {
             previous.home == Some(node) && volumes_of(&previous.runs).contains(volume)
         };

@@ -99,10 +99,11 @@ fn check_policy(
     old: Option<PointPolicy>,
     level: FormatLevel,
 ) -> Result<(), SessionError> {
-    // More frequent points must not force a shorter `keep`. So if `keep` stays, the number of
-    // points is not checked here. Retention then limits that number.
+    // A user who only asks for more frequent points must not be forced to shorten `keep`. So if
+    // `keep` stays, the limit on the number of points is left to retention.
     let has_same_keep = old.is_some_and(|old| old.keep_ms == new.keep_ms);
     if has_same_keep && level >= FormatLevel::V0_26 {
+        // Only this local copy changes: it spans one point at most, and so passes that limit.
         new.keep_ms = new.keep_ms.min(new.every_ms);
     }
     new.check().map_err(invalid)
@@ -162,6 +163,7 @@ impl Sessions {
         let replied = match stored.apply(context, change, self) {
             Ok(Outcome::Removed) => return Ok(SessionReply::Done),
             Ok(Outcome::OnlyNamesStay) => {
+                // The session is removed, but its containers still need the names of its volumes.
                 self.by_name.insert(name, stored.into_names(now));
                 return Ok(SessionReply::Done);
             }
@@ -208,7 +210,8 @@ impl Sessions {
     pub(crate) fn give_up_data(&mut self, name: &SessionId, parting: &Parting, id: JobId, at: ApplyContext) {
         let mut stored = match self.by_name.remove(name) {
             Some(stored) => stored,
-            // Without a record, the volumes that should expire stay.
+            // The table has no room for a new record. Only a record can make volumes expire, so
+            // they stay on their hosts.
             None if self.by_name.len() >= SESSIONS_MAX => return,
             None => Stored::new(name.clone()),
         };
@@ -427,6 +430,7 @@ impl Stored {
             }),
             SessionChange::Configure { update, failover, settings } => self.all_or_nothing(|stored| {
                 stored.update(update, others, context)?;
+                // `None` leaves automatic failover as it is, and `Some(None)` turns it off.
                 if let Some(max_loss_ms) = failover {
                     stored.set_failover(context, max_loss_ms)?;
                 }
@@ -437,7 +441,7 @@ impl Stored {
             }
             SessionChange::FollowDefault { is_on } => self.session.follow_default(context, is_on),
 
-            // Jobs.
+            // Jobs. A `generation` is an earlier set of volumes, which the job restores or saves.
             SessionChange::Begin(request) => self.begin(context, *request, None),
             SessionChange::BeginWith { generation, request } => {
                 self.begin(context, *request, Some(generation))
@@ -562,6 +566,7 @@ impl Stored {
             }
         }
 
+        // The fleet pins some points by itself. The user's choice overrides those pins.
         if let PointChange::Pin(is_pinned) = change {
             for id in ids {
                 session.follow_pin(*id, is_pinned);

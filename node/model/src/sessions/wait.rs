@@ -82,7 +82,8 @@ impl Term {
 
 impl Session {
     /// The lease and the wait that a host with these settings would give the session when it arms
-    /// the session for automatic failover.
+    /// the session for automatic failover. If automatic failover or backups are off, returns the
+    /// times that apply by default once they are on.
     pub fn wanted_term(&self, host: HostTiming) -> Term {
         let (Some(auto), Some(policy)) = (&self.failover, self.policy) else {
             return Self::fresh_term(host);
@@ -94,6 +95,7 @@ impl Session {
         let room_ms = auto.max_loss_ms.saturating_sub(policy.every_ms + POINT_MS);
         match *auto.wait {
             Wait::Chosen(wait_ms) => Term::of_wait(wait_ms, room_ms),
+            // `is_explicit`: the operator has set the node's lease, which then decides the wait.
             Wait::Usual if !host.is_explicit => Term::of_wait(WAIT_USUAL_MS, room_ms),
             Wait::Usual | Wait::OfLease => Term::of_lease(host.node_lease_ms),
         }
@@ -108,6 +110,8 @@ impl Session {
         if !has_waited {
             return 0;
         }
+        // The lease and the wait that the session got when it was armed for automatic failover.
+        // `None`: it has none of its own, and its containers end with the node's lease.
         let Some(armed) = *auto.term else { return 0 };
 
         // The user may have shortened the wait since the session was armed.
@@ -131,13 +135,14 @@ impl Session {
     /// The lease and the wait that count if the home falls silent now. A new wait counts at once,
     /// and a new lease only after the home's guard, which enforces it, has got it.
     pub fn term(&self, host: HostTiming) -> Term {
-        // An idle epoch stands for a time without containers, and has no lease.
+        // A session is armed while it has the epoch (the number) of a lease. An *idle* epoch is a
+        // placeholder for a time in which no container runs, and does not count.
         let is_armed = |auto: &&AutoFailover| auto.lease.is_some_and(|(_, epoch)| !is_idle_epoch(epoch));
         let Some(auto) = self.failover.as_ref().filter(is_armed) else {
             return self.wanted_term(host);
         };
 
-        // Without times of its own, the session has those of its node's lease.
+        // A session that was armed without a `term` follows the lease of its node.
         let armed = auto.term.unwrap_or(Term::of_lease(host.node_lease_ms));
         match *auto.wait {
             // `OVER`: an operator has said that the home is off, so no wait applies.

@@ -158,7 +158,8 @@ impl Points {
         news: CatalogNews,
     ) -> Result<(), Failure> {
         let _turn = self.catalog.turn().await;
-        // A group that has lost its log must not overwrite the copies that can restore it.
+        // A group that has lost its log must not overwrite the copies that can restore it. So
+        // copies from before a recovery must first be offered to their groups.
         if generation != self.generation() || self.has_unoffered_copies(generation) {
             return Err(Failure::transient("a recovery is under way"));
         }
@@ -184,7 +185,8 @@ impl Points {
                     Some(known) => CatalogCopy::clone(&known),
                     None => {
                         // With the lowest age, any entry from the leader replaces this one.
-                        let entry = CatalogEntry::of_session(session, (0, LogTime(0)));
+                        let lowest_age = (0, LogTime(0));
+                        let entry = CatalogEntry::of_session(session, lowest_age);
                         CatalogCopy::new(self.core.me, generation, entry)
                     }
                 };

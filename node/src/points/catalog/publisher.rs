@@ -73,16 +73,18 @@ impl LedGroup {
     fn read(&mut self, state: &PartitionState, members: &[NodeId]) {
         self.age = state.age();
         self.shares.clear();
+        // A new number tells `publish` that the shares may have changed.
         self.reading += 1;
 
         for name in state.applications() {
             let entry = state.catalog_entry(name);
-            // In a small fleet, the loss of one host can empty a group, so all nodes get every
-            // entry.
+            // In a small fleet, a group can lose its state with one host, so all nodes get every
+            // entry. Otherwise only those that run the application, stand by or hold its points do.
             let nodes =
                 if members.len() <= SMALL_FLEET { members.iter().copied().collect() } else { entry.nodes() };
             // The hash leaves out the entry's age, which changes with every command of the group.
             let bytes = codec::encode(&(&entry.session, &entry.project, &entry.runs)).unwrap_or_default();
+            // `shortened` drops parts of an entry that is too large for one command.
             let hashed = HashedEntry { hash: blake3::hash(&bytes), entry: Arc::new(entry.shortened()) };
             for node in nodes {
                 self.shares.entry(node).or_default().insert(name.clone(), hashed.clone());

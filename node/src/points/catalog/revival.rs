@@ -43,6 +43,7 @@ impl Points {
     /// fleet's recovery with the number `generation`. Until then, a group may lack applications.
     pub(crate) async fn have_all_offered(self: &Arc<Self>, generation: u64) -> bool {
         let is_known = self.offered.load(Ordering::Relaxed) >= generation;
+        // Before release 0.16.0, nodes cannot offer copies, so there is nothing to wait for.
         if is_known || !self.router.knows(FormatLevel::V0_16) {
             return true;
         }
@@ -50,6 +51,7 @@ impl Points {
         let members: Vec<NodeId> =
             self.core.group.with_state(|state| state.membership.members().map(|member| member.id).collect());
         let asked = members.into_iter().map(|node| self.has_offered_at(node, generation));
+        // A member that does not answer yields an error, and is not waited for.
         if join_all(asked).await.contains(&Ok(false)) {
             return false;
         }
@@ -60,6 +62,7 @@ impl Points {
     /// After each recovery of the fleet, offers this node's catalog copies to their groups, which
     /// may have lost them. Retries until all are offered. Never returns.
     pub(crate) async fn revive(self: Arc<Self>) {
+        // Wait until the catalog is read from disk.
         self.catalog.until_settled().await;
         loop {
             let seen = self.core.group.version();
@@ -88,7 +91,8 @@ impl Points {
         // collector has deleted its packs since.
         let store = Arc::clone(&self.store);
         let pending_root = copy.pending.iter().map(root_of).collect();
-        let is_deleted = !blocking(move || store.missing(None, pending_root)).await?.is_empty();
+        let keep_for_job = None;
+        let is_deleted = !blocking(move || store.missing(keep_for_job, pending_root)).await?.is_empty();
         if is_deleted {
             copy.pending = None;
         }
@@ -105,7 +109,9 @@ impl Points {
             return Err(Failure::transient("its group has not restarted yet"));
         }
 
+        // The offer includes the pending point.
         self.router.revive(copy.whole()).await?;
+        // Lock the catalog against other changes.
         let _turn = self.catalog.turn().await;
         self.catalog.set(&name, Some(copy)).await
     }

@@ -39,6 +39,7 @@ impl Points {
         let Some(point) = copy.entry.session.newest() else { return Ok(()) };
         let has_engine = self.volume_host().is_ok();
         let is_held = point.complete().any(|holder| holder == self.core.me);
+        // `archives` gets an entry for the point at the end of this function.
         let is_supplied = copy.archives.contains_key(&point.id);
         if !has_engine || !is_held || is_supplied {
             return Ok(());
@@ -47,13 +48,15 @@ impl Points {
         let runs = Payload::of(&self.source(point).await?.root)?.runs;
         let mut archives = BTreeSet::new();
         for run in &runs {
+            // Fetches the run's image and files. `Once`: if the fleet lacks the image, one host
+            // pulls or builds it for all.
             self.provide(run, Some(Sharing::Once)).await?;
             if let Some(setup) = &run.plan.spec.container.service {
                 archives.extend(setup.archives().map(|archive| archive.digest));
             }
         }
 
-        // The copy may have changed meanwhile.
+        // This node's copy of the session's catalog entry may have changed meanwhile.
         let _turn = self.catalog.turn().await;
         let Some(present) = self.catalog.get(name) else { return Ok(()) };
         let mut updated = CatalogCopy::clone(&present);
@@ -92,13 +95,16 @@ impl Points {
                     None => Box::pin(self.images_of(point)).await,
                 };
                 let Some(of_point) = of_point else {
-                    // A damaged point may never be readable, and must not block the list for good.
+                    // While the list is incomplete, this node gives up none of the images that it
+                    // keeps for points. A damaged point may never be readable, and must not cause
+                    // that for good.
                     images.is_complete &= point.is_damaged;
                     continue;
                 };
 
                 images.needed.extend(of_point.needed.clone());
-                // A session that was removed has no runs, and does not fail over.
+                // The engine loads in advance the images that a failover starts: those of the
+                // newest point. A session that was removed has no runs, and does not fail over.
                 let is_newest = session.newest().is_some_and(|newest| newest.id == point.id);
                 if is_newest && !copy.entry.runs.is_empty() {
                     images.duties.extend(of_point.loads.iter().cloned());
@@ -115,6 +121,8 @@ impl Points {
         point.complete().find(|node| *node == self.core.me)?;
         let root = &self.source(point).await.ok()?.root;
         let runs = Payload::of(root).ok()?.runs;
+        // A `Load` duty tells this node to load an image from the fleet's store into its engine.
+        // `origin` says whether the image was built, pulled, or found on a host.
         let duties = runs.iter().map(|run| {
             let (image, origin) = run.stored_image();
             Duty { kind: DutyKind::Load, image, origin, platform: run.plan.spec.container.platform() }

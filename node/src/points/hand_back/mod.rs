@@ -92,8 +92,9 @@ impl Points {
     /// client to fetch. Returns the plan, with the places of those folders and of replaced files.
     async fn copy_all(self: &Arc<Self>, transfer: &Arc<Transfer>, mut plan: Plan) -> Result<Plan, Failure> {
         let name = &transfer.order.project.name;
-        // The keeper removes expired volumes. It may have read the session's record while the
-        // destinations could still expire.
+        // The keeper is a background task that removes expired volumes. The hand-back has taken the
+        // destinations off the list of expiring volumes, but a keeper that is already running may
+        // have read the old list. Wait for it, or it could remove a destination after the copy.
         let keeper = SessionDuty { session: name.clone(), duty: Duty::Keep };
         while self.running_duties.lock().contains_key(&keeper) {
             transfer.progress.begin("waiting for a check of the backups", 0);
@@ -142,7 +143,7 @@ impl Points {
         }
 
         let Order { project, session, .. } = &transfer.order;
-        // Only a point from after `down` has all writes.
+        // Only a point from after `down`, which ran at `project.began`, has all writes.
         let point = session.newest().filter(|point| point.taken >= project.began);
         let point = point.ok_or_else(|| Failure::lasting("no recovery point has its last writes"))?;
         let source = self.source(point).await?;
@@ -152,6 +153,7 @@ impl Points {
         };
 
         let name = item.to_string();
+        // The copy is empty (`present`), and no local volume (`former`) can supply chunks.
         let fill = VolumeFill { name: &name, files: copy, former: None, present: Tree::default(), wanted };
         fill_volume(&source, &transfer.progress, fill).await
     }
@@ -209,10 +211,12 @@ impl Points {
                     let path =
                         path.ok_or_else(|| Failure::lasting(format!("{written} has no absolute path")))?;
                     // A folder from another node had a temporary copy, which the client has
-                    // fetched. `use_in_place` needs that name to be free.
+                    // fetched. Remove it, since the next call needs its name.
                     if *node != me {
                         host.remove(&parcel.temporary).await?;
                     }
+                    // Links the project's folder to the user's `path`. If the node has files of its
+                    // own in that folder, they move to the name `temporary`.
                     hosting.use_in_place(given, path, &parcel.temporary).await?;
                 }
                 DataKind::Anonymous { service, target } => {
@@ -228,6 +232,7 @@ impl Points {
                 originals.push((*node, on_engine.clone()));
             }
         }
+        // The next container of each service gets these anonymous volumes.
         for (service, slot) in slots {
             hosting.note_slot(name.as_str(), service, slot).await?;
         }

@@ -69,7 +69,9 @@ impl Order {
         if let Some((_, path)) = volume_folder(&item.given) {
             let began_in_place = project.stores.began_in_place.contains(path);
             return match session.folders.get(&item.given) {
-                // The project used the user's own folder at first, and later a copy of it.
+                // The project used the user's own folder at first, and later a copy of it. The copy
+                // has the user's changes up to that switch, or up to the last deploy that has sent
+                // them from this client's folder (`origin`).
                 Some(detached) if began_in_place => detached.news_after_ms(self.origin),
                 _ => project.last_deploy_ms(),
             };
@@ -269,7 +271,9 @@ impl Points {
             return Ok(Some(parcel));
         }
         if is_here && parcel.is_folder() {
-            // Others may write to the user's own folder. It needs no copy if it stays where it is.
+            // The client copies the folder from `source`, unless that is the user's own folder
+            // already. Other containers may write to that one, so this skips the check for writers
+            // in `summarize`.
             parcel.source = Some(self.lifecycle.hosting.locate(&on_engine).await?.path);
             return Ok(self.summary_of(&on_engine).await?.map(|summary| Parcel { summary, ..parcel }));
         }

@@ -126,6 +126,7 @@ impl Points {
     ) -> Result<(), Failure> {
         let mut result = Ok(());
         for point in &session.points {
+            // `is_own`: the point has the session's own volumes, and not imported or deleted data.
             let belongs_there = point.is_pinned && point.reason.is_own() && !point.is_damaged;
             if belongs_there && point.id != newest && !in_target.contains(&name_of(point)) {
                 let uploaded = self.upload(target, session.name.as_str(), point, progress).await;
@@ -179,14 +180,15 @@ impl Points {
     /// found.
     fn with_figures(&self, copy: OffsiteCopy, pruned: &Pruned) -> OffsiteCopy {
         // A figure stays 0 until all nodes know the format that has it.
-        let count_since =
+        let count_if_known =
             |level: FormatLevel, packs: usize| if self.router.knows(level) { packs as u32 } else { 0 };
+        // `missing_packs` includes the archived ones, which still exist.
         let lost_packs = pruned.missing_packs.saturating_sub(pruned.archived_packs);
         OffsiteCopy {
             points: pruned.kept.len() as u32,
             bytes: pruned.bytes,
-            archived_packs: count_since(FormatLevel::V0_26, pruned.archived_packs).into(),
-            lost_packs: count_since(FormatLevel::V0_28, lost_packs).into(),
+            archived_packs: count_if_known(FormatLevel::V0_26, pruned.archived_packs).into(),
+            lost_packs: count_if_known(FormatLevel::V0_28, lost_packs).into(),
             failed_prune: None.into(),
             ..copy
         }
@@ -257,12 +259,14 @@ impl Points {
                 .cloned()
                 .collect()
         };
+        // A root is the stored index of one point, which lists the point's packs.
         let packs_of = |stored: &[u8]| {
             let root = self
                 .open_root(stored)
                 .ok_or_else(|| ErrorKind::Damaged.because("a root cannot be opened"))?;
             Ok(root.packs.into_values().collect())
         };
+        // Packs that are younger than this stay, even if no root lists them.
         let grace = self.timings.grace * GRACE_PERIODS;
         let plan = Pruning { newest, keep: &keep, in_fleet: &in_fleet, packs_of: &packs_of, grace };
         Ok(target.prune(session.name.as_str(), plan).await?)

@@ -37,6 +37,9 @@ pub(crate) fn test_session(of: &SessionId) -> SessionId {
     name.parse().expect("it has the characters of a session's name")
 }
 
+/// The total bytes of an activity whose progress is not counted in bytes.
+const NO_BYTE_COUNT: u64 = 0;
+
 /// Returns the keys for points from this fleet's newest snapshot in the target: a rebuild would
 /// have no others. Fails unless the whole snapshot can be read.
 async fn keys_in_snapshot(target: &Target, open: &OpenTarget) -> Result<Vec<PointKeys>, Failure> {
@@ -60,11 +63,13 @@ impl Points {
         progress: &Progress,
     ) -> Result<(), Failure> {
         let session = &info.session;
+        // A rebuild also sees deleted objects of which the target still has older versions.
         let target = &open.target.clone().with_deleted();
+        // The *writer* is the id of this fleet's folder in the target.
         let copy = session.backup.copy_in(&open.name, open.record.writer);
         let copy = copy.ok_or_else(|| Failure::lasting("the target has no copy yet"))?;
 
-        progress.begin("reading the newest snapshot", 0);
+        progress.begin("reading the newest snapshot", NO_BYTE_COUNT);
         let keys = keys_in_snapshot(target, open).await?;
         let name = PointName { unix_ms: copy.unix_ms, id: copy.point.to_string() };
         let download = self.begin_download(target, session.name.as_str(), &name, &keys, progress).await?;
@@ -126,6 +131,7 @@ impl Points {
         session: &Session,
         packs: Vec<PackInfo>,
     ) -> Result<(), Failure> {
+        // The newest point only says which nodes to ask: its holders send any pack that they have.
         let newest = session.points.iter().rfind(|point| !point.reason.is_import());
         let newest = newest.ok_or_else(|| Failure::lasting("the fleet has no recovery point"))?;
         let source = self.source(newest).await?;
@@ -144,14 +150,16 @@ impl Points {
         node: NodeId,
         progress: &Progress,
     ) -> Result<Option<String>, Failure> {
-        progress.begin("starting an isolated copy", 0);
+        progress.begin("starting an isolated copy", NO_BYTE_COUNT);
         let name = test_session(of);
         let request = JobRequest {
             task: Task::Test,
             source: Some(point.clone()),
             target: Some(node),
+            // `--max-loss` bounds only failovers.
             is_bounded: false.into(),
             may_retarget: false,
+            // The request does not depend on the session's home or version.
             checked: None,
         };
         self.change(&name, SessionChange::Begin(Box::new(request))).await?;

@@ -62,6 +62,8 @@ impl Points {
         session: &Session,
         is_project: bool,
     ) -> Option<(String, TargetRecord)> {
+        // Without `offsite` nothing is copied. If it names no target, `named` is `None`, which
+        // selects the default target.
         let named = session.backup.settings.offsite.as_ref()?.target.as_deref();
         let wants_target =
             is_project || session.policy.is_some() || named.is_some() || session.backup.copy.is_some();
@@ -71,7 +73,8 @@ impl Points {
 
         self.core.group.with_state(|state| {
             let (name, record) = state.targets.get(named)?;
-            // Nothing is copied while a rebuild holds the project back, or in a rehearsal of one.
+            // Nothing is copied while a rebuild of the fleet keeps the project from starting, or in
+            // a fleet made by `rebuild --rehearse`, which only reads the target.
             if state.targets.holds(&session.name) || is_rehearsal(record) {
                 return None;
             }
@@ -119,6 +122,7 @@ impl Points {
         }
 
         let newest = to_copy(session)?;
+        // `writer` is this fleet's folder in the target. A copy in any other place does not count.
         let copy = backup.copy_in(&name, record.writer);
         let kind =
             backup.due(copy, Some(newest), now).or_else(|| self.overdue_copy(session, copy?, newest, now))?;
@@ -137,6 +141,7 @@ impl Points {
     ) -> Option<OffsiteTaskKind> {
         let last = session.backup.last_copy.as_ref().filter(|last| last.error.is_none())?;
         let every_ms = session.backup.settings.offsite.as_ref()?.every_ms;
+        // The log time since that copy began, plus the time for which log time has stood still.
         let since_ms =
             now.0.saturating_sub(last.began.0) + self.stalled_ms(session, copy.taken, copy.unix_ms, now);
         (newest.id != copy.point && since_ms >= every_ms).then_some(OffsiteTaskKind::Copy(newest.id))
@@ -202,8 +207,10 @@ impl Points {
             task: Task::Point { reason, label: None, consistency: Consistency::Pause },
             source: None,
             target: Some(home),
+            // Only an automatic failover is bounded, by `--max-loss`.
             is_bounded: false.into(),
             may_retarget: false,
+            // The request holds even if the session's home or version changes meanwhile.
             checked: None,
         })))
     }

@@ -31,16 +31,18 @@ impl Points {
         keys: &[PointKeys],
         progress: &Progress,
     ) -> Result<Download, Failure> {
-        progress.begin("listing the target", 0);
+        let no_bytes_to_count = 0;
+        progress.begin("listing the target", no_bytes_to_count);
         let id = &name.id;
         let stored = target.points(session).await?.into_iter().rfind(|point| point.name == *name);
         let stored =
             stored.ok_or_else(|| Failure::lasting(format!("the target has no recovery point {id}")))?;
         let source = Box::pin(TargetSource::open(target, &stored, keys)).await?;
 
-        let sealed = Pack::of(source.stored_root.to_vec());
-        let imported = self.expect_import(&source.root, sealed.info)?;
-        self.store_imported(sealed.info, sealed.bytes.into()).await?;
+        let root_pack = Pack::of(source.stored_root.to_vec());
+        // This describes the point, and protects the packs that will arrive from deletion.
+        let imported = self.expect_import(&source.root, root_pack.info)?;
+        self.store_imported(root_pack.info, root_pack.bytes.into()).await?;
         progress.begin(format!("downloading {id}"), imported.point.new_bytes);
         Ok(Download { source, imported })
     }
@@ -62,6 +64,7 @@ impl Attempt {
         let Self { points, progress, .. } = self;
         // This node may not know the target yet.
         points.core.group.read_barrier().await.map_err(Failure::transient)?;
+        // `with_deleted` also finds points of which the target has only older object versions.
         let target = points.offsite.open(Some(&wanted.target))?.target.with_deleted();
         let session = self.info.session.name.as_str();
         let name = PointName { unix_ms: wanted.unix_ms, id: wanted.id.clone() };

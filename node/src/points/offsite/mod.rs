@@ -53,7 +53,7 @@ impl Points {
 
         let work = async {
             let _slot = self.offsite_slots.acquire().await;
-            // The target, or its credentials, may have changed.
+            // Catch up with the control log, where the target or its credentials may have changed.
             self.core.group.read_barrier().await.map_err(Failure::transient)?;
             let open = self.offsite.open(policy.target.as_deref())?;
             match task.kind {
@@ -61,6 +61,7 @@ impl Points {
                     Box::pin(self.copy_out(&open, &info, id, &progress)).await.map(Some)
                 }
                 OffsiteTaskKind::Drill => Box::pin(self.drill(&open, &info, &progress)).await.map(|()| None),
+                // Retries the deletion of old copies that failed after the last copy.
                 OffsiteTaskKind::Prune => Box::pin(self.prune_again(&open, &info, &progress)).await.map(Some),
             }
         };
@@ -68,6 +69,7 @@ impl Points {
         let outcome: Result<Option<OffsiteCopy>, Failure> = tokio::select! {
             biased;
             outcome = work => outcome,
+            // Reports the progress, and ends only if the task is no longer this node's.
             () = self.report_until_withdrawn(name, task.id, &progress) => return Ok(()),
         };
 

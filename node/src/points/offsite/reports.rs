@@ -159,6 +159,8 @@ impl Points {
             total_bytes: task.progress.total_bytes,
             bytes_per_s: task.progress.bytes_per_s,
         });
+        let user_wants_copy = backup.is_hastened(/* is_drill */ false);
+        let user_wants_drill = backup.is_hastened(/* is_drill */ true);
         Some(OffsiteView {
             session: session.name.to_string(),
             every_ms: policy.every_ms,
@@ -174,8 +176,8 @@ impl Points {
             error: error_of(&backup.last_copy),
             drill_error: error_of(&backup.last_drill),
             // Each is due at once if it was never tried, or if a user has asked for it.
-            copy_due: backup.last_copy.is_none() || backup.is_hastened(false),
-            drill_due: backup.last_drill.is_none() || backup.is_hastened(true),
+            copy_due: backup.last_copy.is_none() || user_wants_copy,
+            drill_due: backup.last_drill.is_none() || user_wants_drill,
             work,
             target,
         })
@@ -226,7 +228,8 @@ impl Points {
     }
 
     /// The off-site problems of the fleet as a whole: failed snapshots, an unfinished rebuild from
-    /// a target, and a fleet that only rehearses one. They name no session.
+    /// a target, and a test fleet from `rebuild --rehearse`, which only reads its target. These
+    /// problems name no session.
     pub(in crate::points) fn snapshot_gaps(&self) -> Vec<Gap> {
         let failure =
             |what: String, hint: String| Gap { session: String::new(), what, hint, is_failure: true };

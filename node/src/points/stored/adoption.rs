@@ -72,8 +72,8 @@ impl Manifest {
     }
 
     /// Replaces the old fleet's node ids, which stand for other hosts in `fleet`. A placement
-    /// constraint goes to the host with the same name, if any. Other ids are cleared, or become
-    /// that of a lost host.
+    /// constraint goes to the host with the same name, if any. The hosts of data become
+    /// [`LOST_HOST`]. All other ids are cleared.
     fn replace_hosts(&mut self, fleet: &ControlState) {
         let names = std::mem::take(&mut self.hosts);
         let namesake = |old: &NodeId| {
@@ -84,6 +84,7 @@ impl Manifest {
         for workload in self.workloads() {
             workload.places.on = workload.places.on.iter().filter_map(namesake).collect();
             let Some(setup) = workload.container.service.as_deref_mut() else { continue };
+            // The node that has looked up the base images of the service's build.
             setup.compose.bases.node = None;
             for (node, _) in setup.data.sources.iter_mut().filter_map(|source| source.in_place.as_mut()) {
                 *node = LOST_HOST;
@@ -217,7 +218,8 @@ impl Points {
 
         let (root, stored_root, mut packs) = blocking(move || repacker.finish(outline, payload)).await?;
         let imported = self.expect_import(&root, stored_root.info)?;
-        // From here on `imported` keeps all packs from the collector.
+        // `imported` describes the new point, and keeps all its packs from being deleted for as
+        // long as it exists. So the claims can go.
         drop(claims);
         packs.push(stored_root);
         self.store_adopted(packs).await?;

@@ -98,8 +98,8 @@ impl Manifest {
     fn open_secrets(&mut self, fleet: &ControlState) -> Result<(), Failure> {
         let locked = |name: &str| Failure::lasting(format!("no key in the snapshot opens the secret {name}"));
         for mut workload in self.workloads() {
-            // The logins of a route follow the fleet's secret without a deploy, so the point's may
-            // be old.
+            // External logins are one of the fleet's secrets, which can change without a deploy. So
+            // the snapshot's value replaces the point's, which may be old.
             for login in workload.logins.iter_mut().filter(|login| login.is_external) {
                 if let Some(present) = fleet.secrets.get(&login.name) {
                     login.sealed.clone_from(&present.sealed);
@@ -110,6 +110,7 @@ impl Manifest {
                 secret.sealed = value.ok_or_else(|| locked(&secret.name))?.to_vec();
             }
             for secret in workload.build_secrets() {
+                // The free function, for build secrets: it leaves out one that no key opens.
                 let opened = open_secrets(fleet, std::slice::from_ref(secret)).pop();
                 secret.sealed = opened.ok_or_else(|| locked(&secret.id))?.value.to_vec();
             }

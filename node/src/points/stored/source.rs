@@ -96,7 +96,8 @@ impl TargetSource {
         self.records().map(|entry| entry.session.backup.last_points.0.clone()).unwrap_or_default()
     }
 
-    /// One warning for each earlier point that is the last with the data of some volume.
+    /// Warnings about volumes whose earlier data this point lacks. Each warning names the last
+    /// point that still has such data.
     pub(crate) fn lacking_data(&self) -> Vec<String> {
         let StoredPoint { session, name, .. } = &self.stored;
         let sentence = |(id, last): (PointId, LastPoint)| {
@@ -203,6 +204,8 @@ impl TargetSource {
         for chunk in &chunks {
             let mut content = open(chunk, &span, chunk.offset - start);
             if content.is_err() {
+                // Download the whole pack, for which the target also tries its other copies. If the
+                // pack is missing, damaged or archived, only this chunk fails, and not the call.
                 content = match self.fall_back(pack).await {
                     Ok(whole) => open(chunk, &whole, chunk.offset),
                     Err(error) if is_about_the_pack(&error) => Err(error.text),

@@ -55,9 +55,9 @@ pub(crate) struct SnapshotUploader {
 
 /// What the cipher has written.
 #[derive(Clone, Default)]
-struct Sealed(Arc<Mutex<Vec<u8>>>);
+struct CipherOutput(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Sealed {
+impl Write for CipherOutput {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.lock().write(bytes)
     }
@@ -76,7 +76,8 @@ fn encrypted(
     plain: ApiStream<Bytes>,
     key: &RecoveryKey,
 ) -> Result<BoxStream<'static, Result<Bytes, TargetError>>, TargetError> {
-    let output = Sealed::default();
+    // A shared buffer: the cipher writes into it, and each step of the stream empties it.
+    let output = CipherOutput::default();
     let cipher = seal(&key.passphrase(), RecoveryKey::WORK_FACTOR, output.clone()).map_err(failed)?;
     let pieces = plain.map_err(|error| failed(error.message)).map_ok(|piece| {
         let offsets = (0..piece.len()).step_by(PIECE_BYTES);
@@ -110,13 +111,17 @@ fn encrypted(
 fn describe(state: &ControlState) -> SnapshotCopy {
     let ingress = &state.ingress;
     let certificates = Vec::from_iter(ingress.issuances.values().map(|issuance| &issuance.certificate));
-    let targets = Vec::from_iter(state.targets.all.values().map(|target| &target.sealed));
+    let target_credentials = Vec::from_iter(state.targets.all.values().map(|target| &target.sealed));
     let mut bytes = Vec::new();
     codec::encode_into(
         &(&state.secrets, &state.secret_projects, &state.access, &state.credentials),
         &mut bytes,
     );
-    codec::encode_into(&(&ingress.settings, &ingress.root, &ingress.own, certificates, targets), &mut bytes);
+    // `root` is the local certificate authority, and `own` the certificates that users have added.
+    codec::encode_into(
+        &(&ingress.settings, &ingress.root, &ingress.own, certificates, target_credentials),
+        &mut bytes,
+    );
 
     let keys = state.data_keys().count() as u32;
     SnapshotCopy {
@@ -227,7 +232,8 @@ impl History {
     /// The backup targets that need a snapshot or pruning, and whose pause after the last attempt
     /// is over. `version` is that of `state`.
     fn due_targets(&mut self, state: &ControlState, version: u64) -> Vec<DueTarget> {
-        // A snapshot from the middle of a rebuild would hide the one that it began with.
+        // A snapshot from the middle of a rebuild would hide the one that it began with. `holds`:
+        // the rebuild still keeps projects from starting.
         let is_rebuilding = state.targets.rebuild.as_ref().is_some_and(|rebuild| rebuild.holds);
         if state.targets.all.is_empty() || is_rebuilding {
             return Vec::new();
@@ -237,6 +243,7 @@ impl History {
         let mut due = Vec::new();
         for (name, record) in &state.targets.all {
             let Some(duty) = Duty::of(record, now) else { continue };
+            // The key is the target's encrypted credentials, so that new ones are tried at once.
             let last_attempt = self.attempts.get(&record.sealed).copied();
             let is_paused = last_attempt.is_some_and(|last| last.ended.elapsed() < last.pause_before(duty));
             // A fleet from `rebuild --rehearse` only reads its target.
@@ -265,6 +272,7 @@ impl SnapshotUploader {
             let attempts = Vec::from_iter(due.iter().map(|target| Box::pin(self.attempt_at(target))));
             let ended = join_all(attempts).await;
             for (target, attempt) in due.into_iter().zip(ended) {
+                // `sealed`, the target's encrypted credentials, identifies the target.
                 history.attempts.insert(target.record.sealed, attempt);
             }
         }
@@ -323,8 +331,11 @@ impl SnapshotUploader {
     /// Makes every project copy a recovery point to the target soon. Otherwise `status` would vouch
     /// for the vanished copies until the next ones are due.
     async fn hasten_copies(&self, name: &str, record: &TargetRecord) -> Result<(), TargetError> {
+        // `None`: the sessions of all nodes.
         for info in self.router.all_sessions(None).await.map_err(failed)? {
             if info.session.backup.copy_in(name, record.writer).is_some() {
+                // The first error below is that of the request, the second a refusal by the
+                // session.
                 let change = SessionChange::Backup(BackupChange::Hasten { is_drill: false });
                 self.router
                     .change_session(&info.session.name, change)

@@ -81,7 +81,9 @@ impl NodeApi {
             branch: repository.branch.clone(),
             user: self.user_name(&by.actor),
             commit: state.commit.clone(),
+            // `failure`: the last fetch has failed. `refusal`: its commit cannot be deployed.
             error: state.failure.as_ref().or(state.refusal.as_ref()).map(shown),
+            // A user has asked for a look at the repository, and still waits for it.
             looking: *is_asked,
         }
     }

@@ -45,11 +45,11 @@ pub(super) fn built_name<'a>(
     builds: impl IntoIterator<Item = &'a ServiceBuild>,
     bases: &BaseImages,
 ) -> String {
-    format!("{}:{}", repository(owner), tag_of(builds, bases))
+    format!("{}:{}", to_repository_name(owner), tag_of(builds, bases))
 }
 
 /// Turns the name of a container into a valid repository name.
-fn repository(owner: &str) -> String {
+fn to_repository_name(owner: &str) -> String {
     let words = owner.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     Vec::from_iter(words).join("-").to_lowercase()
 }
@@ -61,10 +61,10 @@ pub(super) fn is_built_name(
     services: &[model::Service],
 ) -> bool {
     let name = image.name();
-    let Some(name) = name.strip_prefix("docker.io/library/").map(repository) else { return false };
+    let Some(name) = name.strip_prefix("docker.io/library/").map(to_repository_name) else { return false };
     // The builds that only other builds need are named `PROJECT-base`.
     let mut owners = services.iter().map(|service| service.name.as_str()).chain(["base"]);
-    owners.any(|owner| name == repository(&format!("{project}-{owner}")))
+    owners.any(|owner| name == to_repository_name(&format!("{project}-{owner}")))
 }
 
 /// The builds that a service needs, and then its own.
@@ -190,6 +190,8 @@ impl InputSearch<'_> {
             let Ok(image) = name.parse::<ImageReference>() else { continue };
             let earlier = self.before.and_then(|old| old.setup().compose.mounted_images.get(name));
             let content = if request.earlier_builds.iter().any(|build| makes(build, &image)) {
+                // This deploy builds the image, so a hash of the builds' inputs stands for its
+                // content.
                 tag_of(&request.earlier_builds, bases)
             } else if let Some(content) = self.content_on_host(&image).await {
                 content
@@ -327,7 +329,8 @@ impl NodeApi {
             setup.bases = search.base_images().await;
         }
         setup.mounted_images = search.mounted_images(&setup.bases).await;
-        // An image that only this host has decides where a project starts, but moves none.
+        // An image that no registry has decides on which host a new project starts. A project that
+        // has a host already does not move for such an image.
         if known.is_none_or(|project| project.home.is_none()) {
             setup.needs_local_image = search.needs_local_image().await;
         }

@@ -44,6 +44,7 @@ fn check_clients(cache: &model::Service, all: &[model::Service]) -> Result<(), A
     for client in all.iter().filter(|service| service.cache.is_none() && names_other(service, cache)) {
         let shares_network = client.networks().any(|own| cache.networks().any(|other| other == own));
         let why = if client.container.network.as_deref() == Some("host") {
+            // The client has no address of its own, by which the fleet could recognise it.
             "network_mode: on the host's network, nothing tells it from other programs".to_owned()
         } else if shares_network && let Some(why) = why_no_remote_names(client) {
             // No container has the cache's name, so only the proxy can resolve it.

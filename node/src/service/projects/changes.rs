@@ -33,7 +33,8 @@ pub(super) fn in_dependency_order(mut left: Vec<Service>) -> Result<Vec<Service>
 }
 
 /// Why a service cannot resolve the names of services on other hosts, as the rest of a sentence.
-/// For those names, Docker must pass its queries on to the fleet's proxy.
+/// For those names, Docker must pass its queries on to the fleet's proxy. `None`: it can, or it is
+/// a cache, which has no container that would ask.
 pub(super) fn why_no_remote_names(service: &Service) -> Option<&'static str> {
     if service.cache.is_some() {
         return None;
@@ -168,11 +169,14 @@ fn container_differences(old: &ContainerSpec, service: &Service) -> Vec<String> 
     };
     note("command", old.command != new.command || old.entrypoint != new.entrypoint);
     note("files", files(old_setup) != files(new_setup));
+    // `recreated` is the last revision that has asked for new containers.
     note("new containers", old_setup.compose.recreated != new_setup.compose.recreated);
     note("mounted image", old_setup.compose.mounted_images != new_setup.compose.mounted_images);
     note("secrets", old_setup.secrets != new_setup.secrets);
     note("hooks", old_setup.hooks != new_setup.hooks);
+    // The *marks* are the labels with which the fleet notes a confined container or a pinned image.
     note("labels", old.clone().without_marks().labels != new.clone().without_marks().labels);
+    // `uses_names`: the container resolves names through the proxy.
     note(
         "networks",
         old_setup.networks != new_setup.networks || old_setup.uses_names != new_setup.uses_names,

@@ -71,6 +71,7 @@ pub(super) fn add_compose_setup(
         Some(policy) if *policy == ["missing"] => u64::MAX,
         _ => request.pull_after_ms.unwrap_or(0),
     };
+    // These secrets are copied into the container instead of being mounted.
     let copied_secrets = request.secrets.iter().filter(|secret| secret.copied);
 
     *setup.compose = ComposeSetup {
@@ -79,11 +80,12 @@ pub(super) fn add_compose_setup(
         volume_keys: keys_in_file(&project.volume_keys, volumes),
         name_prefix: request.container.name.is_none().then_some(name_prefix),
         published: service.published.iter().map(|port| port.target).collect(),
+        // The revision of the last deploy that has forced new containers for this service.
         recreated: last_recreation(request, known),
         copied: copied_secrets.map(|secret| secret.target.clone()).collect(),
         restarts_max: if request.restart == ServiceRestart::OnFailure { request.restarts_max } else { None },
         pull_after_ms,
-        // The other fields keep their values, such as what the builds depend on.
+        // The other fields, such as `earlier_builds` and `bases`, keep their values.
         ..std::mem::take(&mut *setup.compose)
     };
 }

@@ -22,7 +22,7 @@ use crate::service::points::sessions::session_error;
 
 /// What users read for a volume that a restore or a move has replaced.
 const REPLACED: &str = "replaced data";
-const MAY_BE_USERS: &str = "it may be yours or Compose's, and a new deploy would start on it";
+const MAY_BELONG_TO_USER: &str = "it may be yours or Compose's, and a new deploy would start on it";
 
 /// A volume or folder on one host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ struct Candidate {
     /// It has the project's present data, and not data that a restore or a move has replaced.
     is_present: bool,
     /// The user has chosen its name on the engine, so others may have a volume of that name too.
-    has_common_name: bool,
+    has_user_chosen_name: bool,
     /// `None`: it is to be deleted.
     kept_because: Option<String>,
 }
@@ -106,7 +106,7 @@ fn candidates(project: &Project, session: &Session) -> Candidates {
     let replaced = |volume: &str, kept_because: Option<&str>| Candidate {
         description: Some(REPLACED.to_owned()),
         is_present: false,
-        has_common_name: named(volume).is_some(),
+        has_user_chosen_name: named(volume).is_some(),
         kept_because: kept_because.map(str::to_owned),
     };
 
@@ -126,7 +126,7 @@ fn candidates(project: &Project, session: &Session) -> Candidates {
 
     // The volumes with the names of the compose file, even if the data is in other ones today.
     for item in items.iter().filter(|item| is_named_volume(item)) {
-        all.insert(HostVolume::new(item.node, &item.given), replaced(&item.given, Some(MAY_BE_USERS)));
+        all.insert(HostVolume::new(item.node, &item.given), replaced(&item.given, Some(MAY_BELONG_TO_USER)));
     }
 
     // The sets of volumes that an undo could return to.
@@ -135,8 +135,11 @@ fn candidates(project: &Project, session: &Session) -> Candidates {
         for (given, volume) in &generation.volumes {
             // The fleet did not choose this name, so the volume may have existed before the
             // project.
-            let may_be_users = given == volume && volume_folder(volume).is_none();
-            all.insert(HostVolume::new(home, volume), replaced(volume, may_be_users.then_some(MAY_BE_USERS)));
+            let may_belong_to_user = given == volume && volume_folder(volume).is_none();
+            all.insert(
+                HostVolume::new(home, volume),
+                replaced(volume, may_belong_to_user.then_some(MAY_BELONG_TO_USER)),
+            );
         }
     }
 
@@ -157,7 +160,7 @@ fn candidates(project: &Project, session: &Session) -> Candidates {
         let present = Candidate {
             description: Some(item.to_string()),
             is_present: true,
-            has_common_name: is_named_volume(item) && item.given == item.on_engine,
+            has_user_chosen_name: is_named_volume(item) && item.given == item.on_engine,
             kept_because: why_to_keep(project, item).map(str::to_owned),
         };
         all.insert(HostVolume::new(item.node, &item.on_engine), present);
@@ -257,6 +260,7 @@ impl NodeApi {
 
     /// Tells where each volume and folder of a project is.
     pub(super) async fn locate_data(&self, name: &str) -> Result<ProjectData, ApiError> {
+        // The host first reports what the containers have written to, so that new data is listed.
         let (project, session) = self.records_with_writes(&self.project_named(name).await?.project).await?;
         let mut data = data_summary(&project, &session);
         for item in project.data_items(&session) {
@@ -326,8 +330,8 @@ impl NodeApi {
         api.refuse_unreachable_data(name, &all, &away)?;
 
         if !request.dry_run {
-            // The audit event comes first: the command may fail after its first deletion, and then
-            // never reaches the log.
+            // Write the audit event first. A command that fails after its first deletion never
+            // reaches the Raft log, so the event cannot wait for that.
             api.record_in(&project.name, "delete data").await;
         }
         let report = Box::pin(api.delete_candidates(&project, &all, &away, &request)).await?;
@@ -340,7 +344,8 @@ impl NodeApi {
             let leaves_data = !report.kept.is_empty();
             // The project's name stays reserved for its owner if something is left under it.
             Box::pin(api.keep_owner(&project, leaves_data)).await?;
-            // A later project must not use the names that an absent host will still delete.
+            // `renamed`: the volumes for which a later project gets new names, since an absent host
+            // will still delete those with the old names. `kept`: the data that stays on record.
             let renamed = report.deleted_later.difference(&report.kept).cloned().collect();
             let parting = Parting::Deleted { away, renamed, kept: still_needed(&project, &session, &all) };
             Box::pin(api.record_parting(&project, parting)).await?;
@@ -358,8 +363,8 @@ impl NodeApi {
         nodes.into_iter().filter(|node| !self.work.points.responds(*node)).collect()
     }
 
-    /// Refuses to delete anything while a host with present data is away. Only replaced volumes
-    /// expire by themselves when their host returns.
+    /// Fails if a host that is `away` has present data that should be deleted. Volumes that a
+    /// restore or a move has replaced are no obstacle: their host deletes them when it is back.
     fn refuse_unreachable_data(&self, name: &str, all: &Candidates, away: &[NodeId]) -> Result<(), ApiError> {
         for (place, candidate) in all {
             if candidate.is_present && is_deleted_later(place, candidate, away) {
@@ -385,7 +390,7 @@ impl NodeApi {
         let mut report = DeletionReport::default();
         for (place, candidate) in all {
             let fate = if is_deleted_later(place, candidate, away) {
-                if candidate.has_common_name {
+                if candidate.has_user_chosen_name {
                     report.deleted_later.insert(place.volume.clone());
                 }
                 let why = format!(
@@ -426,6 +431,7 @@ impl NodeApi {
             && self.work.points.responds(*node)
             && let Some(found) = self.work.projects.locate(*node, volume.clone()).await
         {
+            // `InPlace`: the host uses the user's own folder, and not a copy of it.
             let why = if found.state == FolderState::InPlace { "it is your own".to_owned() } else { why };
             return Fate::Kept { location: found.path, why };
         }
@@ -451,10 +457,11 @@ impl NodeApi {
     ) -> Result<Fate, ApiError> {
         let deletion = Deletion {
             project: project.name.clone(),
-            // Without the time of the removal, the host only tells what it would do.
+            // For a removed project, `began` is the time of its removal. Without that time, the
+            // host only tells what it would do.
             removed: if request.dry_run { None } else { Some(project.began) },
             volume: place.volume.clone(),
-            has_common_name: candidate.has_common_name,
+            has_common_name: candidate.has_user_chosen_name,
         };
         Box::pin(self.work.points.delete_at(place.node, deletion)).await.map_err(|failure| {
             conflict(

@@ -32,6 +32,7 @@ fn in_words(pin: &Pin) -> String {
 /// Notes on services that seem renamed. Anonymous volumes belong to the name of their service, so a
 /// renamed service gets empty ones.
 fn renamed_services(known: &Project, new: &Deployment) -> Vec<String> {
+    // `is_left_alone`: the service stays in the project, but this deploy does not include it.
     let is_deployed = |name: &str| {
         new.services.iter().any(|service| service.name == name && !service.setup().compose.is_left_alone)
     };
@@ -95,7 +96,9 @@ impl NodeApi {
         // A pin is a volume or folder with data on one host. After `down` no service uses any, so
         // all data on record counts.
         let before = if known.services.is_empty() { known.data.clone() } else { known.pins() };
+        // `lasting_pins` leaves out the paths with `backup: false`.
         let after: BTreeSet<Pin> = new.services.iter().flat_map(model::Service::lasting_pins).collect();
+        // A change of `backup` can take a path out of `after` although it stays mounted.
         let still_mounted = paths_with_backup_setting(&new.services);
 
         let mut notes = Vec::new();
@@ -132,7 +135,8 @@ impl NodeApi {
         let namespace = cache_name(&service.setup().project, name);
         let had_cache = match known.and_then(|project| project.service(name)) {
             Some(before) => before.cache.is_some(),
-            // The namespace of a cache outlives its service.
+            // The service is not deployed, but the namespace of a cache outlives its service.
+            // `wholes` handles the requests for whole namespaces.
             None => self.work.cache.wholes.record(&namespace).is_some(),
         };
         (had_cache && service.cache.is_none()).then(|| {

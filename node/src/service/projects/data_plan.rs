@@ -238,6 +238,7 @@ impl NodeApi {
         }
         for (service, asked) in services.iter_mut().zip(&request.services) {
             let Some(setup) = service.container.service.as_deref_mut() else { continue };
+            // The disposable anonymous volumes, and the host paths with `backup: false`.
             setup.data.scratch.clone_from(&asked.scratch);
             setup.data.unsaved.clone_from(&asked.unsaved);
         }
@@ -264,15 +265,17 @@ impl NodeApi {
     ) -> Result<FolderSource, ApiError> {
         plan.refuse_hidden_store(folder)?;
         plan.refuse_replaced_path(folder)?;
+        // An archive of the folder's files is stored like a build context, and named by its digest.
         let archive = match &folder.archive {
-            // The client sends no archives for a dry run.
+            // The client sends no archives for a dry run, so a placeholder stands for this one.
             Some(digest) if plan.request.dry_run => Some(unsent(digest, self.core.me)?),
             Some(digest) => Some(self.context_named(digest).await?),
             None => None,
         };
 
-        // A user's folder that containers have written to has their old data, so it is no source of
-        // files any more. A Git commit has only the user's files, so it may still add some.
+        // *Begun in place*: containers have written their first data into the user's own folder.
+        // That folder has their old data, so it is no source of files any more. A Git commit has
+        // only the user's files, so it may still add some.
         let has_begun_in_place = plan.has_begun_in_place(&folder.path);
         let has_files_of_commit = self.commit.is_some() && !folder.is_data && !folder.is_empty;
         let only_adds = has_begun_in_place && has_files_of_commit && self.router.knows(FormatLevel::V0_26);

@@ -74,7 +74,8 @@ pub(super) fn check_pinned(services: &[model::Service], must_pin: &BTreeSet<Stri
     };
     let Some(service) = services.iter().find(lacks_digest) else { return Ok(()) };
 
-    // A one-off container here is a `pre_start` hook, whose tag no deploy looks up.
+    // Callers also pass `pre_start` hooks, each as a service with a one-off container. No deploy
+    // looks up the digest of a hook's image, so the user must write it.
     let why = if service.container.is_one_off() {
         "so write it in `pre_start`"
     } else {
@@ -113,8 +114,8 @@ impl NodeApi {
             let run =
                 RunSpec { container: service.container.clone(), name: None, copies: 1, upkeep: Upkeep::Keep };
             authorization.policy = self.authorize(&OperationKind::Run(Box::new(run)), name).await?;
-            // `pins` lists the images of this one request that need a digest. `must_pin` replaces
-            // it.
+            // `pins` lists the images of this one request that need a digest. The result covers all
+            // services, so it leaves `pins` empty and names those services in `must_pin`.
             let wants_digest = !std::mem::take(&mut authorization.policy.pins).is_empty();
             let is_pulled = service.setup().build.is_none() && !has_only_caches;
             if wants_digest && is_pulled {

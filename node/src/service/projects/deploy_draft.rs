@@ -93,7 +93,8 @@ struct DataFindings {
 }
 
 impl NodeApi {
-    /// Checks and completes a deploy. If it is to go on record, this also claims what it needs.
+    /// Checks and completes a deploy. If it is to go on record (into the log), this also claims its
+    /// domain names and built images, and applies its backup settings.
     pub(super) async fn prepare_deploy(
         &self,
         name: &SessionId,
@@ -101,7 +102,8 @@ impl NodeApi {
         deployer: &Deployer,
     ) -> Result<PreparedDeploy, ApiError> {
         self.linearize().await?;
-        // Read before the values, so that a secret which changes meanwhile counts as new.
+        // Read the revision before the secrets' values, so that a secret which changes meanwhile
+        // counts as new.
         let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
         let all = self.router.projects().await.map_err(router_error)?;
         let mut draft = DeployDraft::new(self, name, order, deployer, &all, secrets_revision);
@@ -196,7 +198,8 @@ impl<'a> DeployDraft<'a> {
         self.policy = authorization.policy;
         self.must_pin = authorization.must_pin;
 
-        // Nodes of earlier releases could not read these two fields.
+        // Nodes of earlier releases could not read `provenance` or `patience`. For the latter,
+        // `failover_patience` checks the release.
         if self.api.core.formats.agreed() >= FormatLevel::V0_18 {
             *self.deployment.provenance = Some(provenance);
         }
@@ -253,6 +256,7 @@ impl<'a> DeployDraft<'a> {
     async fn permitted_services(&self) -> Result<Vec<model::Service>, ApiError> {
         let Self { api, name, request, deployer, all, known, .. } = *self;
         let mut services = api.read_services(name, request, known).await?;
+        // Write the project's owner and the client's limits into the services.
         api.mark_services(deployer, &mut services, known);
 
         if api.core.formats.agreed() >= FormatLevel::V0_17 {
@@ -265,6 +269,7 @@ impl<'a> DeployDraft<'a> {
             // Unchanged secrets keep their encrypted bytes, or their containers would be replaced.
             api.core.group.with_state(|state| keep_sealed(state, &mut services, project));
             if deployer.is_confined() {
+                // Refuse the deploy if a present service of the project can reach the host.
                 api.permit_takeover(project).await?;
             }
         }
@@ -322,12 +327,15 @@ impl<'a> DeployDraft<'a> {
         let may_run_anywhere =
             deployment.home.is_none() && deployment.found.is_empty() && self.deployer.labels.is_empty();
         let is_ready_here = is_ready(&api.work.projects.hosts(), me);
+        // The plan prefers this host if the client runs on it, and the project could use the
+        // client's folders in place.
         if may_run_anywhere && is_ready_here && plan.prefers_this_host() {
             deployment.home = Some(me);
             likely_host = me;
         }
 
-        // The host's answer can add folders and a take-over, for which the client needs rights.
+        // The host's answer can add folders, or show containers of Docker Compose that the deploy
+        // would replace. The client needs rights for both.
         api.check_host(&mut plan, deployment, services).await?;
         api.permit_host_of(self.name, self.deployer, deployment, services).await?;
 
@@ -336,11 +344,13 @@ impl<'a> DeployDraft<'a> {
         Ok(likely_host)
     }
 
-    /// Replaces the tags of images by digests, and checks what depends on these.
+    /// Replaces the tags of images by digests, and makes the checks that need the digests.
     async fn pin_images(&mut self, likely_host: NodeId) -> Result<(), ApiError> {
         let Self { api, name, request, deployer, all, known, .. } = *self;
         let is_automatic = api.commit.is_some();
         if is_automatic {
+            // Nobody watches the deploy of a followed commit, so unchanged tags keep the digests of
+            // the last deploy.
             images::keep_digests(&mut self.services, request, known);
         }
         let mut notes = api.pin_images(&mut self.services, request, known, likely_host).await?;
@@ -357,6 +367,7 @@ impl<'a> DeployDraft<'a> {
         let hook_authorization = api.authorize_services(name, &hooks).await?;
         check_pinned(&hooks, &hook_authorization.must_pin)?;
 
+        // A deploy by hand pauses the automatic deploys from the repository.
         let follows_repository = known.is_some_and(|project| project.daily.automation.git.is_some());
         if follows_repository && !is_automatic {
             notes.insert(format!(
@@ -403,7 +414,9 @@ impl<'a> DeployDraft<'a> {
         // `keep_omitted` has appended the services of the last deploy that the request does not
         // name.
         let (requested, kept) = services.split_at_mut(requested_count);
+        // A kept service gets the new files of the folders that it shares with a requested one.
         share_sources(requested, kept);
+        // Drop the CPU architectures that an earlier deploy has required. `connect` sets them anew.
         self.api.release_platforms(kept);
 
         self.deployment.services = changes::in_dependency_order(services).map_err(invalid)?;
@@ -416,7 +429,9 @@ impl<'a> DeployDraft<'a> {
 
         // This decides which services spread over several hosts. The checks of names need that.
         self.notes.extend(networks::keep_together(services, &self.neighbours));
+        // A network whose settings change is created anew, which stops its containers.
         self.notes.extend(networks::check_changed_settings(services, self.info, &self.neighbours)?);
+        // Decide for which services the old containers stop before the new ones start.
         networks::choose_update_orders(services, self.info, &self.neighbours);
 
         let has_several_hosts = self.api.work.projects.hosts().states.len() > 1;
@@ -424,6 +439,7 @@ impl<'a> DeployDraft<'a> {
             networks::check_names_resolve(services)?;
         }
         changes::choose_name_servers(services);
+        // Keep a service whose pushed image has one CPU architecture on hosts with that one.
         self.api.require_platforms(services);
         Ok(())
     }
@@ -481,6 +497,8 @@ impl<'a> DeployDraft<'a> {
         notes.extend(name_notes);
         notes.extend(data.settings.notes);
         if self.api.core.formats.agreed() >= FormatLevel::V0_17 {
+            // Warn of services from before release 0.17.0 that are reachable from outside their
+            // networks.
             for open in isolation::still_open(self.name, services, self.all) {
                 notes.push(format!("{}; {}", open.what, open.remedy));
             }
@@ -494,7 +512,8 @@ impl<'a> DeployDraft<'a> {
 
         let view = DeployView {
             project: self.name.to_string(),
-            // The caller puts in the new revision once the deploy is on record.
+            // This is the revision before the deploy. The caller puts in the new one once the
+            // deploy is on record.
             revision: self.deployment.after,
             changes,
             notes,

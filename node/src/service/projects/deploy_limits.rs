@@ -175,8 +175,8 @@ impl NodeApi {
         };
 
         let target = Target { session: Some(session), node: Some(&labels), owner: None };
-        let has_host = rights.check(Permission::Host, target).is_ok();
-        let limits = if has_host { None } else { Some(self.owner_limits(name)) };
+        let has_host_permission = rights.check(Permission::Host, target).is_ok();
+        let limits = if has_host_permission { None } else { Some(self.owner_limits(name)) };
         Ok(Deployer { labels, limits })
     }
 
@@ -278,6 +278,7 @@ impl NodeApi {
         deployment: &Deployment,
         services: &[model::Service],
     ) -> Result<(), ApiError> {
+        // The hosts on which volumes of the project were found, and the host chosen for it.
         let nodes = Vec::from_iter(deployment.found.iter().map(|(_, node)| *node).chain(deployment.home));
         self.permit_nodes(Permission::Run, Some(name.as_str()), nodes).await?;
         if !deployer.is_confined() {
@@ -291,7 +292,7 @@ impl NodeApi {
             return Err(self.refuse_in(name, &refusal).await);
         }
 
-        // The services have got their folders since `confine_services` saw them.
+        // The host's answer may have added mounted folders since `confine_services` ran.
         let policy = self.core.policy().map_err(unusable_policy)?;
         for service in services {
             if let Err(refusal) = check_reach(service, services, &policy) {
@@ -353,16 +354,18 @@ impl NodeApi {
         }
 
         for secret in service.secrets().filter(|mount| mount.is_external).map(|mount| &mount.name) {
-            // If the secret is shared with some projects, `secret_mount` has found this among them.
+            // An entry lists the projects that may use the secret. `secret_mount` has already
+            // refused the deploy if this project is not among them.
             let is_shared = self.core.group.with_state(|state| state.secret_projects.contains_key(secret));
             let has_secret = present
                 .iter()
                 .flat_map(|old| old.secrets())
                 .any(|mount| mount.is_external && mount.name == *secret);
             if !is_shared && !has_secret {
+                let shared_with = [];
                 return Err((
                     "secrets".to_owned(),
-                    super::secrets::foreign_secret(secret, name.as_str(), &[]),
+                    super::secrets::foreign_secret(secret, name.as_str(), &shared_with),
                 ));
             }
         }
@@ -384,6 +387,7 @@ impl NodeApi {
         let target = Target { session: Some(name.as_str()), ..Target::default() };
         let has_permission = self.caller.rights.check(Permission::Build, target).is_ok();
         let may_build = allows_all_images || has_permission || policy.sessions().may_build(name.as_str());
+        // The last argument of `by_policy` is the setting that the hint asks an admin to add.
         if service.setup().builds().next().is_some() && !may_build {
             return Err(by_policy(
                 "build",
@@ -398,6 +402,8 @@ impl NodeApi {
         };
         for tag in service.setup().builds().flat_map(|build| &build.tags) {
             let is_own = is_built_name(tag, name, services) && !is_used_by_others(tag);
+            // Any other tag needs a rule of the policy, `run` in all sessions, or the permission
+            // `host`.
             if !is_own && !self.may_tag(Permission::Run, tag, name, policy) {
                 return Err(("image".to_owned(), Refusal::foreign_tag(&tag.familiar())));
             }

@@ -35,13 +35,16 @@ impl NodeApi {
     ) -> Result<DeployAttempt, ApiError> {
         let name: SessionId = name.parse().map_err(invalid)?;
         let deployer = self.admit_deploy(&name, &mut order.request).await?;
-        // The checks must know all folders and anonymous volumes that have data by now.
+        // The checks must know all folders and anonymous volumes that have data by now, so ask the
+        // project's host to report them.
         self.tend_project(&name).await;
 
         let mut tries_left = TRIES;
         loop {
             let PreparedDeploy { deployment, policy, mut reply, goes_on_record } =
                 Box::pin(self.prepare_deploy(&name, &order, &deployer)).await?;
+            // Nothing is committed after a dry run, if the deploy stops at its notes about data, or
+            // if a recovery point must come first.
             if !goes_on_record {
                 return Ok(reply);
             }
@@ -80,7 +83,8 @@ impl NodeApi {
     ) -> Result<Deployer, ApiError> {
         self.permit_in(Permission::Run, name).await?;
         let deployer = self.deployer(name)?;
-        // The fleet itself deploys a commit of a followed repository.
+        // If the fleet itself deploys a commit of a followed repository, fill in that repository as
+        // the request's origin.
         if let Some(commit) = &self.commit {
             commit.complete(name, request)?;
         }
@@ -112,7 +116,8 @@ impl NodeApi {
         // A node of an earlier release would delete the anonymous volumes of a replaced container.
         self.require_format(FormatLevel::V0_15).await?;
 
-        // Every deploy isolates its services if it can. Only some must fail if it cannot.
+        // Every deploy isolates its services if it can. If it cannot, it fails only for a confined
+        // client, or if a service lists the projects that may reach it (`allow`).
         let isolation_known = until_agreed(&self.core, FormatLevel::V0_17).await;
         if deployer.is_confined() || request.services.iter().any(|service| service.allow.is_some()) {
             isolation_known.map_err(group_error)?;
@@ -125,6 +130,7 @@ impl NodeApi {
         if request.services.iter().any(|service| service.web != ServiceWeb::default()) {
             self.require_format(FormatLevel::V0_19).await?;
         }
+        // A service's `point` is a command that prints a folder for recovery points.
         let saves_host_path = request.folders.iter().any(is_host_path);
         if saves_host_path || request.services.iter().any(|service| service.point.is_some()) {
             self.require_format(FormatLevel::V0_21).await?;

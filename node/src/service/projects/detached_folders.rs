@@ -87,6 +87,7 @@ impl NodeApi {
             _ => false,
         };
 
+        // The host lacks what the user has changed in this checkout after this time.
         let updated_at_ms = record.as_ref().map(|record| record.news_after_ms(origin_hash(&query.origin)));
         let mut view = DetachedFolderView::new(updated_at_ms, missing, can_return);
         view.restored_to_ms = record.and_then(|record| *record.restored_to_ms);
@@ -108,8 +109,8 @@ impl NodeApi {
 
         if let Some(digest) = &files.archive {
             let archive = self.context_named(digest).await?;
-            // When the containers left the user's folder. Without a record, 0 puts all changes
-            // after it.
+            // When the containers left the user's folder. Only their changes after that time can
+            // conflict. Without a record, all of them can.
             let detached_ms = record.map_or(0, |record| record.detached_ms);
             let conflicts = if files.dry_run {
                 self.work.projects.compare_files(node, on_engine.clone(), archive, detached_ms).await
@@ -133,7 +134,8 @@ impl NodeApi {
         self.change_session(&project.name, "update folder", change).await.map(drop)
     }
 
-    /// Lets the containers use the user's own folder again.
+    /// Lets the containers use the user's own folder again. The client has moved that folder's old
+    /// files to `request.former`, and copied the data to `request.local`.
     pub(super) async fn return_detached(
         &self,
         project: &Project,

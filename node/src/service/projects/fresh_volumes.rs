@@ -73,7 +73,8 @@ fn seen_by_client(session: &Session, new: &Deployment, folders: &[DeployFolder])
     for source in new.services.iter().flat_map(|service| &service.setup().data.sources) {
         let volume = folder_volume(session.name.as_str(), &source.path);
         let Some((_, path)) = &source.in_place else { continue };
-        // After a restore or a move, the containers no longer use the client's folder.
+        // After a restore or a move, the containers no longer use the client's folder. An absolute
+        // path is that of the host that runs the project, which may not be the client's.
         let is_replaced = session.volumes.contains_key(&volume);
         if source.is_absolute() || is_replaced {
             continue;
@@ -85,7 +86,9 @@ fn seen_by_client(session: &Session, new: &Deployment, folders: &[DeployFolder])
     seen
 }
 
-/// The volumes of a deploy that have existed before, and that no container uses at present.
+/// The volumes of a deploy that have existed before, and so may start without their former data.
+/// Those that a deployed project uses at present count only if the deploy abandons its data.
+/// `known`: the project's record, if it has one.
 fn candidates(
     info: &SessionInfo,
     known: Option<&Project>,
@@ -206,6 +209,7 @@ impl NodeApi {
             // Without a backup, nothing shows that an empty volume has ever had data.
             let is_certain = found == Some(Found::Missing) || was_on != host;
             if last_point.is_some() || is_certain {
+                // The backup target to fetch the point from, if no member of the fleet has it.
                 let target = last_point.and_then(|id| self.only_target_of(session, id));
                 fresh.push(FreshVolume { volume, what, last_point, target });
             }

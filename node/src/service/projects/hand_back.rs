@@ -88,6 +88,7 @@ impl NodeApi {
         request: HandBackRequest,
     ) -> Result<HandBackView, ApiError> {
         let needs = [Permission::Stop, Permission::Restore, Permission::Host];
+        // This checks the permissions. `api` is `self` with the client's current rights.
         let DataAccess { api, project, session } = Box::pin(self.to_give_up_data(name, &needs)).await?;
         let me = api.core.me;
         let nodes = Vec::from_iter(project.data.values().copied().chain([me]));
@@ -97,6 +98,7 @@ impl NodeApi {
         view.node = api.node_name(me);
         view.is_handed_back = project.removal.is_handed_back;
         if let Some(Checkout { path, identity }) = &request.checkout {
+            // The client is on this host if the node finds the very same folder at `path`.
             view.is_on_clients_host = api.work.projects.sees(path, identity).await;
         }
         if view.is_handed_back {
@@ -133,7 +135,8 @@ impl NodeApi {
         Ok(())
     }
 
-    /// Shows the progress of the copy in `view`. Once it is complete, finishes if the client asks.
+    /// Shows the progress of the copy in `view`. If the copy is complete and the request's step is
+    /// `Finish`, also records that the data belongs to Compose again.
     async fn continue_hand_back(
         &self,
         order: &Order,
@@ -152,10 +155,10 @@ impl NodeApi {
                 self.show_plan(&plan, view);
                 if request.step == HandBackStep::Finish {
                     let finished = points.finish_hand_back(&order.project.name, &plan, &request.folders);
-                    let parting = Box::pin(finished).await.map_err(failed)?;
-                    // Until this entry is in the log, the fleet's own volumes remain the project's
-                    // data.
-                    Box::pin(self.record_parting(&order.project, parting)).await?;
+                    let handed_back = Box::pin(finished).await.map_err(failed)?;
+                    // Until this change is in the Raft log, the fleet's own volumes remain the
+                    // project's data.
+                    Box::pin(self.record_parting(&order.project, handed_back)).await?;
                     view.is_handed_back = true;
                 }
             }

@@ -170,9 +170,9 @@ impl DataPlan<'_> {
         let is_new = !exists && host_path.is_none();
         let mut takes_files = !source.is_data || is_new;
         if *source.only_adds && source.is_data {
-            // No commit writes to the user's own folder. The first commit's archive stays, so that
-            // the host can bring all later changes once a restore or a move has replaced the
-            // folder.
+            // The files come from a Git commit, which must not write to the user's own folder. The
+            // first commit's archive stays, so that the host can add all later changes once a
+            // restore or a move has replaced the folder.
             let first = self.previous_source(&source.path).and_then(|previous| previous.archive.clone());
             takes_files = first.is_none();
             source.archive = first.or(source.archive.take());
@@ -189,7 +189,8 @@ impl DataPlan<'_> {
         // their own writes would replace them at every deploy.
         source.is_versioned &= !source.is_data && !in_place;
         source.in_place = match self.previous_source(&source.path) {
-            // After a move the old value has no effect, but a new one would replace the containers.
+            // The folder's first data was written in place. After a move the old value has no
+            // effect, but a new one would replace the containers.
             Some(previous) if self.has_begun_in_place(&source.path) => previous.in_place.clone(),
             _ => host_path.map(|path| (home, path)),
         };
@@ -290,6 +291,7 @@ impl NodeApi {
         let known = if deployment.abandons_data { None } else { plan.known };
         let home = host_to_survey(known, deployment, services, &self.work.projects.hosts());
         for source in relative_sources(services) {
+            // Containers may mount the user's own folder only if it is on `home`.
             plan.keep_in_place_on(home, source);
         }
 
@@ -329,7 +331,8 @@ impl NodeApi {
             }
         }
 
-        // More folders may count as data now.
+        // More folders may count as data now. Each service learns which of its mounts have data,
+        // since those tie it to their host.
         plan.give_stores(services);
         Ok(())
     }
@@ -366,6 +369,7 @@ impl NodeApi {
         let (node, new_path) = source.in_place.clone()?;
         let old_path = &found.path;
         let has_other_path = found.state == FolderState::InPlace && *old_path != new_path;
+        // Only a folder whose first data was written in place, into the user's own folder, counts.
         if !has_other_path || !plan.has_begun_in_place(&source.path) || !self.router.knows(FormatLevel::V0_26)
         {
             return None;

@@ -50,6 +50,7 @@ fn named_images(service: &model::Service, request: &DeployRequest) -> Vec<NamedI
     let mut add = |key: &'static str, text: &str| {
         all.extend(text.parse::<ImageReference>().ok().map(|image| NamedImage { key, image }));
     };
+    // A service that the fleet's cache replaces has no containers, so it runs no image.
     if service.cache.is_none() {
         add("image", &service.container.image.familiar());
     }
@@ -79,8 +80,9 @@ fn further_tags(service: &model::Service) -> Vec<ImageReference> {
 }
 
 impl NodeApi {
-    /// Records the project as the owner of the images of `services`. It also claims those of its
-    /// earlier deploys: before release 0.28.0, nobody did.
+    /// Records the project as the owner of the images of `services`. `known` is the project's
+    /// record, if it has one. The images of its earlier deploys are claimed too, since releases
+    /// before 0.28.0 recorded no owners.
     pub(super) async fn claim_images_of(
         &self,
         name: &SessionId,
@@ -142,8 +144,8 @@ impl NodeApi {
             let own = Owner::of(&service.container);
             let may_use = |owner: &Owner| limits.allow_image(&own, owner);
             for NamedImage { key, image } in named_images(service, request) {
-                // This deploy builds the image. The host checks what the name stands for after
-                // that.
+                // This deploy has yet to build the image, so the name's present image does not
+                // matter. The host checks the owner of the image that it uses.
                 if built.contains(&image) {
                     continue;
                 }
@@ -151,7 +153,8 @@ impl NodeApi {
                     return Err(self.refuse_key(name, service, (key.to_owned(), refusal)).await);
                 }
             }
-            // A build must not take a tag away from the image of another owner either.
+            // A build must not take a tag that belongs to another owner either. Only the owner of
+            // the name counts here, so no engine's images are passed.
             for tag in further_tags(service) {
                 if let Err(refusal) = self.check_image_owner(&tag, &[], &may_use).await {
                     return Err(self.refuse_key(name, service, ("build".to_owned(), refusal)).await);

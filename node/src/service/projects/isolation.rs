@@ -156,6 +156,8 @@ impl NodeApi {
         request: &DeployRequest,
         known: Option<&Project>,
     ) -> Result<(), ApiError> {
+        // A service is *confined* if its user lacks the permission `host`. `confine_services`
+        // checks the names of those.
         let mut new_volumes = Vec::new();
         for service in services.iter().filter(|service| !service.container.is_confined()) {
             for name in service.setup().compose.volume_keys.keys() {
@@ -175,9 +177,9 @@ impl NodeApi {
             for Owner { session, user } in self.labelled_owners(&existing, name).await.into_iter().flatten() {
                 // Compose may have made it through the gateway, in a user's own session, `~NAME`.
                 let may_be_of_compose = request.take_over && session.starts_with('~');
-                let is_meant = session == service.setup().project || may_be_of_compose;
+                let is_for_this_project = session == service.setup().project || may_be_of_compose;
                 let is_of_other_user = user.is_some_and(|user| !user.is_empty() && user != me);
-                if is_of_other_user && !is_meant {
+                if is_of_other_user && !is_for_this_project {
                     return Err(name_is_taken(service, Resource::Volume, name, &session));
                 }
             }

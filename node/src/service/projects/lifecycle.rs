@@ -49,6 +49,7 @@ impl DailyService for NodeApi {
         let may_run = self.is_allowed_in(Permission::Run, &info);
 
         let mut rights = ProjectRights::default();
+        // A client without the permission `host` may not deploy over a service with host access.
         rights.may_deploy = may_run && self.may_take_over(&info.project);
         rights.may_run_jobs = rights.may_deploy && self.is_allowed_in(Permission::Exec, &info);
         rights.may_take_points = may_run;
@@ -124,6 +125,7 @@ impl DailyService for NodeApi {
     }
 
     async fn run_one_off(&self, name: String, request: OneOffRequest) -> Result<OneOffView, ApiError> {
+        // `to_change` checks the permissions. `this` is the API with the client's current rights.
         let (this, ProjectInfo { project, .. }) =
             self.to_change(&name, &[Permission::Run, Permission::Exec]).await?;
         let service = request.service.clone();

@@ -27,6 +27,7 @@ struct ListedContainer {
 /// Converts an entry of the catalog, which is this node's last knowledge of other groups. What the
 /// catalog does not have stays empty. `None`: the entry belongs to no project.
 fn info_of(entry: CatalogEntry) -> Option<ProjectInfo> {
+    // The second part of `age` is the group's log time when the entry was made.
     let CatalogEntry { project, runs, age: (_, now), .. } = entry;
     Some(ProjectInfo {
         project: project?.into(),
@@ -132,7 +133,8 @@ impl NodeApi {
         }
 
         let fleet = self.core.fleet.to_string();
-        let listed = self.all_containers(None).await?.items.into_iter();
+        let only_on_host = None;
+        let listed = self.all_containers(only_on_host).await?.items.into_iter();
         let of_fleet = listed.filter(|(_, container)| copy_of(container, &fleet).is_some());
         let named =
             of_fleet.map(|(node, container)| ListedContainer { node: self.node_name(node), container });

@@ -170,7 +170,8 @@ impl ProjectService for NodeApi {
         let before = self.inspect_project(name.to_string()).await?;
         let info = self.project_named(name.as_str()).await?;
 
-        // The record may go with the containers, so the owners of data and images are noted first.
+        // The project's record may be deleted with its containers, so first record who owns the
+        // data and images that stay behind.
         Box::pin(self.keep_owner(&info.project, removal.forget_data)).await?;
         Box::pin(self.claim_images_before_removal(&info.project)).await;
 
@@ -178,6 +179,7 @@ impl ProjectService for NodeApi {
         let reply = self.change_project(&name, change, policy_for_stopping()).await?;
         reply.map_err(|error| project_error(&name, error))?;
 
+        // The removal may have cancelled one-off containers, so their hosts reconcile at once.
         self.tell_hosts_of_one_offs(&info);
         // Other projects may take the project's domains from here on.
         self.release_names(name.as_str()).await;
@@ -231,7 +233,8 @@ impl NodeApi {
     }
 
     /// Proposes a change to the project's Raft group. If the group refuses the change, the result
-    /// is `Ok` with the refusal in the reply.
+    /// is `Ok` with the refusal in the reply. `policy`: what the access policy has decided about
+    /// the request, including the client's limits.
     async fn change_project(
         &self,
         name: &SessionId,
@@ -243,10 +246,12 @@ impl NodeApi {
         // Counts the project against the user's limits, if the user has any.
         self.open_session(name, &by).await?;
         if let ProjectChange::Deploy(new) = &change {
+            // A service that the fleet's cache answers for needs its namespace first.
             Box::pin(self.reserve_caches(name, &new.services)).await?;
         }
 
         self.router.change_project(name, change, by).await.map_err(|error| {
+            // Names the nodes with full disks, if they may be the cause.
             let error = self.with_full_disks(router_error(error));
             if error.code == ErrorCode::OutcomeUnknown { error.hint(hint) } else { error }
         })
@@ -259,6 +264,7 @@ impl NodeApi {
         name: &str,
         needs: &[Permission],
     ) -> Result<(Self, ProjectInfo), ApiError> {
+        // `None`: this API has the current rights already.
         let this = self.confirmed().await?.unwrap_or_else(|| self.clone());
         let session: SessionId = name.parse().map_err(|_| no_project(name))?;
         for need in needs {
@@ -268,8 +274,10 @@ impl NodeApi {
         this.require_format(FormatLevel::V0_18).await?;
         let info = this.project_named(name).await?;
         if needs.contains(&Permission::Run) {
+            // Catch up with the control log, so that the check uses the current policy.
             this.linearize().await?;
-            // A confined client must not start containers to which an admin has given the host.
+            // A confined client, whose containers may not reach the host, is refused if an admin
+            // has deployed a service with host access in this project.
             if this.deployer(&session)?.is_confined() {
                 this.permit_takeover(&info.project).await?;
             }

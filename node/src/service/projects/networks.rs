@@ -35,13 +35,13 @@ fn why_names_would_fail(service: &Service, all: &[Service]) -> Option<String> {
 
 /// The name of a service's first network that is external, or that one of the `others`, the other
 /// projects, uses too.
-fn public_network<'a>(service: &'a Service, others: &[Neighbour]) -> Option<&'a String> {
+fn network_with_outsiders<'a>(service: &'a Service, others: &[Neighbour]) -> Option<&'a String> {
     // Only Docker's own networks, such as `bridge`, give a service no aliases.
     let attachments = service.setup().networks.iter().filter(|attachment| !attachment.aliases.is_empty());
-    let is_public = |network: &&NetworkSpec| {
+    let has_outsiders = |network: &&NetworkSpec| {
         network.is_external || others.iter().any(|other| other.networks.contains(&network.name))
     };
-    let network = attachments.map(|attachment| &attachment.network).find(is_public)?;
+    let network = attachments.map(|attachment| &attachment.network).find(has_outsiders)?;
     Some(&network.name)
 }
 
@@ -53,7 +53,8 @@ fn why_to_stay_home(service: &Service, all: &[Service], others: &[Neighbour]) ->
     if !fits_on_one_host {
         return None;
     }
-    match public_network(service, others) {
+    match network_with_outsiders(service, others) {
+        // Containers outside the project reach the service on that network only on the same host.
         Some(name) => Some(format!("the network {name} ends there")),
         None => why_names_would_fail(service, all),
     }
@@ -134,13 +135,13 @@ pub(super) fn choose_update_orders(
         .collect();
 
     for service in services.iter_mut().filter(|service| service.update.stops_first.is_none()) {
-        if public_network(service, others).is_some() && changes_labels(service, known) {
+        if network_with_outsiders(service, others).is_some() && changes_labels(service, known) {
             // Traefik drops a router that two containers define differently, so all stop at once.
             service.update.stops_first = Some(true);
-            service.update.parallelism = 0;
+            service.update.parallelism = 0; // No limit.
         } else if service.networks().any(|name| with_fixed_addresses.contains(name)) {
-            // Clients on such a network get no stable addresses from the fleet. But Docker gives a
-            // freed address to the next container.
+            // A client with a fixed address gets no stable addresses from the fleet, so it may keep
+            // using the old container's. Once that is free, Docker gives it to the next container.
             service.update.stops_first = Some(true);
         }
     }

@@ -53,8 +53,9 @@ impl NodeApi {
             } else if request.move_without_data || is_sent_elsewhere {
                 return Err(self.cannot_leave_data(plan, pin, data_host));
             } else if request.take_over {
-                // After a move, Compose may run on another host than the one with the fleet's data.
-                // Only the refusals of this search matter here.
+                // The deploy replaces Compose's containers. After a move, those may be on another
+                // host than the fleet's data, so the search is given no chosen host. It is run only
+                // for its error: it refuses a take-over that would drop what Compose has written.
                 self.host_with_data(plan, services, None).await?;
             }
         } else {
@@ -107,8 +108,8 @@ impl NodeApi {
         deployment.found = self.find_existing_volumes(pins, chosen, preferred.unwrap_or(me)).await?;
         deployment.home = chosen.or(with_data);
 
-        // A user who mounts an absolute path means the one on this host, wherever the projects on
-        // the same network run.
+        // A user who mounts an absolute path means the one on this host. Recording it as found data
+        // keeps the project here; otherwise it could follow the projects on its networks.
         if preferred.is_none() && is_ready(hosts, me) && deployment.found.is_empty() {
             let paths = pins.iter().filter(|pin| matches!(pin, Pin::Folder(path) if path.starts_with('/')));
             deployment.found = paths.map(|pin| (pin.clone(), me)).collect();

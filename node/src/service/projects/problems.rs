@@ -146,6 +146,7 @@ impl NodeApi {
         all.extend(short);
         all.extend(apart);
         all.extend(self.project_failures(self.replicas.all()));
+        // These are of groups that this node has just led, and whose replica it has closed since.
         all.extend(self.failures_of_closed_groups());
         all
     }
@@ -225,8 +226,9 @@ impl NodeApi {
         Some(Problem::new(Code::ContainersDown, what, remedy).of([node]).about(names))
     }
 
-    /// Asks the hosts that have just returned which of their containers are down, since the record
-    /// is outdated then. Leaves out the hosts for which `known` has that problem already.
+    /// Asks the hosts that are just back from an absence which of their containers are down, since
+    /// a host needs some seconds to put its problems on record. Leaves out the hosts for which
+    /// `known` has that problem already.
     pub(in crate::service) async fn return_problems(&self, known: &[Problem]) -> Vec<Problem> {
         let mut all = Vec::new();
         for (node, answer) in Box::pin(self.work.projects.down_after_returns()).await {

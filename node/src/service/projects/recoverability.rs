@@ -51,6 +51,7 @@ fn check_paths(info: &ProjectInfo, fleet: &[Candidate], request: &DeployRequest)
         let hosts =
             Vec::from_iter(fleet.iter().filter(|host| only_host.is_none_or(|node| node == host.node)));
 
+        // A missing path does not count if the service already runs on that host without it.
         let missing_path = |node: NodeId| {
             project.survey.missing(service, node).find(|path| !runs_without(info, service, path, node))
         };

@@ -32,8 +32,9 @@ pub(super) fn services_for_redeploy(info: &ProjectInfo, names: &BTreeSet<&String
     services
 }
 
-/// Prepares a service of an earlier deploy for a rollback. Clears that deploy's own marks, and
-/// takes from today's `project` what a rollback must not undo: restarts, and folders with data.
+/// Prepares a service of an earlier deploy for a rollback. Clears the flags that held only for that
+/// deploy, and takes from today's `project` what a rollback must not undo: restarts, and folders
+/// with data.
 fn keep_present_state(service: &mut model::Service, project: &Project) {
     let Some(setup) = service.container.service.as_deref_mut() else { return };
     setup.compose.is_left_alone = false;
@@ -45,8 +46,9 @@ fn keep_present_state(service: &mut model::Service, project: &Project) {
     for source in &mut setup.data.sources {
         let mut present = project.services.iter().flat_map(|service| &service.setup().data.sources);
         let Some(today) = present.find(|today| today.path == source.path) else { continue };
-        // `only_adds`: the folder has files that no commit has. `in_place`: the host and path of
-        // the user's own folder, if containers use that.
+        // `only_adds`: the folder is updated from Git, but also has the user's own files, so hosts
+        // remove none. `in_place`: the host and path of the user's own folder, if containers use
+        // that.
         if today.is_data || *today.only_adds || today.in_place != source.in_place {
             source.clone_from(today);
         }
@@ -171,7 +173,8 @@ impl NodeApi {
         new.secrets_revision = new.secrets_revision.max(project.secrets_revision);
         *new.provenance = Some(Provenance { cause, by: Some(self.principal()), ..Provenance::default() });
 
-        // The record must know the containers' latest writes before these are replaced.
+        // Ask the project's host to report which anonymous volumes and folders the containers have
+        // written to. The record must know that before the containers are replaced.
         self.tend_project(name).await;
         let revision = Box::pin(self.change_project(name, ProjectChange::Deploy(Box::new(new)), policy))
             .await?
@@ -239,18 +242,21 @@ impl NodeApi {
         let policy = self.authorize_deployed(name, new.services.clone()).await?;
 
         let mut notes = self.rollback_notes(project, to).await?;
-        // The earlier deploy does not know which folders its containers have written to since.
+        // The earlier deploy does not know which anonymous volumes and folders (*stores*) its
+        // containers have written to since. Add today's, only for the warnings and pins below.
         let mut with_stores = new.clone();
         for service in &mut with_stores.services {
             project.stores.give_to(service);
         }
+        let client_folders = &[];
         let fresh_volumes =
-            Box::pin(self.fresh_volumes_of_deploy(name, Some(project), &with_stores, &[])).await?;
+            Box::pin(self.fresh_volumes_of_deploy(name, Some(project), &with_stores, client_folders)).await?;
         let data_notes = self.data_notes(Some(project), &with_stores, &fresh_volumes);
         notes.extend(data_notes.iter().cloned());
 
         // Nothing is changed before this line.
         let is_dry = on_data_notes.stops_at(&data_notes);
+        // Claims the domain names of the services' routes. A dry run only checks them.
         notes.extend(Box::pin(self.claim_names(name, &new.services, &all, is_dry)).await?);
         if is_dry {
             let unchanged = DeployView {
@@ -271,6 +277,8 @@ impl NodeApi {
     async fn earlier_deployment(&self, project: &Project, revision: u64) -> Result<Deployment, ApiError> {
         let name = &project.name;
         let release = self.router.release(name, revision).await.map_err(router_error)?;
+        // `patience`: when a project without data leaves a host that does not respond. The caller
+        // has seen the release listed, so if it is gone, the project has changed since.
         let Release { mut services, patience, .. } =
             *release.ok_or_else(|| project_error(name, ProjectError::Outdated))?;
         for service in &mut services {
@@ -293,6 +301,8 @@ impl NodeApi {
                 let asked = ServiceSecret { name: mount.name.clone(), ..ServiceSecret::default() };
                 mount.sealed = secret_mount(state, project.name.as_str(), &asked)?.sealed;
             }
+            // Unchanged secrets keep their encrypted bytes, since new bytes would replace
+            // containers.
             keep_sealed(state, services, project);
             Ok(state.secrets.revision())
         })
@@ -309,6 +319,7 @@ impl NodeApi {
         let project = &info.project;
         let name = &project.name;
         let deployer = self.deployer(name)?;
+        // Writes the project's owner and this client's limits into the services.
         self.mark_services(&deployer, services, Some(project));
         if deployer.is_confined() {
             self.confine_services(name, services, all).await?;
@@ -326,6 +337,7 @@ impl NodeApi {
         // The project may have moved since, without the data of a service that returns now. A *pin*
         // is a volume or folder that exists on one host only.
         let pins = services.iter().flat_map(model::Service::pins).collect();
+        // The default request does not allow a move without the data.
         self.refuse_scattered_data(project, &pins, &DeployRequest::default(), &self.work.projects.hosts())
     }
 

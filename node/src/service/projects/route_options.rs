@@ -12,6 +12,7 @@ use longshore_model::operations::SessionId;
 const HEADERS_MAX: usize = 64;
 const HEADER_BYTES_MAX: usize = 8 << 10;
 const PATH_BYTES_MAX: usize = 200;
+const COOKIE_NAME_BYTES_MAX: usize = 200;
 /// The proxy looks for stalled clients every 5 s.
 const STALL_MS: RangeInclusive<u64> = 5_000..=86_400_000;
 const ANSWER_MS: RangeInclusive<u64> = 100..=86_400_000;
@@ -127,7 +128,8 @@ pub(super) fn add(route: &mut Route, given: &api::RouteOptions) -> Result<(), St
         return Err("`timeouts.response` is 100ms to 24h".to_owned());
     }
     // The names of cookies and of headers allow the same characters.
-    let is_cookie = |name: &&String| name.len() <= PATH_BYTES_MAX && HeaderName::try_from(*name).is_ok();
+    let is_cookie =
+        |name: &&String| name.len() <= COOKIE_NAME_BYTES_MAX && HeaderName::try_from(*name).is_ok();
     if let Some(name) = given.forward_auth_cookies.iter().find(|name| !is_cookie(name)) {
         return Err(format!("{:?} is not the name of a cookie", format!("{name:.80}")));
     }
@@ -144,6 +146,7 @@ pub(super) fn add(route: &mut Route, given: &api::RouteOptions) -> Result<(), St
         delegates: delegates(route, &given.delegate)?,
         // `set_redirect` has set this already.
         redirect_path: route.options.redirect_path.take(),
+        // `mark_borrowed` sets this later, if another project has delegated the path to this one.
         lender: None,
     };
     Ok(())

@@ -86,7 +86,8 @@ pub(super) fn secret_mount(
     })
 }
 
-/// What uses a secret of the fleet: services as `PROJECT/SERVICE`, and then followed repositories.
+/// What uses a secret of the fleet: services as `PROJECT/SERVICE`, and then followed repositories
+/// as `PROJECT/(git)`.
 fn users_of(name: &str, all: &[ProjectInfo]) -> Vec<String> {
     let mut users = Vec::new();
     for service in all.iter().flat_map(|info| &info.project.services) {

@@ -206,7 +206,8 @@ struct OwnBuild {
 }
 
 /// The build of a service's own image, with the name of that image. `None`: the service has no
-/// `build`.
+/// `build`. The name's tag is a hash that covers this build, the builds that it needs, and the
+/// generation of their base images (`inputs.bases`).
 fn own_build(
     project: &SessionId,
     request: &ServiceRequest,
@@ -280,9 +281,12 @@ impl NodeApi {
         deploy: &DeployRequest,
         known: Option<&Project>,
     ) -> Result<Vec<model::Service>, ApiError> {
-        // The builds come first, since they decide which image a container has.
+        // The builds come first, since they decide which image a container has. `inputs` has, for
+        // each service, the images that its builds and mounts depend on.
         let mut requests = deploy.services.clone();
         let inputs = self.choose_builds(&mut requests, deploy.on.as_deref(), known).await;
+        // The file can call a container anything. A client without the permission `host` may only
+        // build images that are named after its project and service.
         let has_host_permission = self.caller.rights.has(Permission::Host);
         let naming =
             if has_host_permission { ImageNaming::AfterContainer } else { ImageNaming::AfterService };
@@ -375,7 +379,7 @@ impl NodeApi {
         deploy: &DeployRequest,
     ) -> Result<(), ApiError> {
         let Some(setup) = service.container.service.as_deref_mut() else { return Ok(()) };
-        // The client sends no archives for a dry run.
+        // The client sends no archives for a dry run, so `unsent` makes a placeholder for each.
         let is_dry = deploy.dry_run;
         let find = async |digest: &str| {
             if is_dry { unsent(digest, self.core.me) } else { self.context_named(digest).await }
@@ -432,7 +436,9 @@ fn container(
     request: &ServiceRequest,
     name: &str,
 ) -> Result<ContainerSpec, ApiError> {
-    let mut container = run_spec(run_request(request), 1)?.container;
+    // Only the container is taken from the run, so the number of copies does not matter.
+    let copies = 1;
+    let mut container = run_spec(run_request(request), copies)?.container;
     // Traefik and others name their services after Compose's two labels.
     container.labels.insert("com.docker.compose.project".to_owned(), project.as_str().to_owned());
     container.labels.insert("com.docker.compose.service".to_owned(), request.name.clone());

@@ -51,7 +51,7 @@ impl NodeApi {
     ) -> Result<Option<NodeId>, ApiError> {
         let has_data =
             |project: &Project| services.iter().any(|service| !project.data_of(service).is_empty());
-        // A project with data runs where its data is.
+        // A project with data runs where its data is. `found` lists its volumes that exist already.
         if !deployment.found.is_empty() || known.is_some_and(has_data) {
             return Ok(None);
         }
@@ -62,6 +62,7 @@ impl NodeApi {
         // Without a host and without data, this project follows any neighbour.
         let own = Neighbour { name: String::new(), networks, hold: Hold::Nothing, home: None, standby: None };
         let is_lost = |node| hosts.state(node) == HostState::Lost;
+        // `guide` picks the neighbour whose host this project follows.
         let Some(followed) = own.guide(others, is_lost) else { return Ok(None) };
         let Some(home) = followed.home else { return Ok(None) };
 

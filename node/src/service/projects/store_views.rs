@@ -49,7 +49,8 @@ impl NodeApi {
     /// Where a project's folders and anonymous volumes are. Single files count once they have data.
     pub(super) async fn store_views(&self, info: &ProjectInfo, hosts: &Hosts) -> Vec<StoreView> {
         let project = &info.project;
-        // A *spot* is such a mount. A project without services has been removed.
+        // A *spot* is a mount of a relative path or of an anonymous volume. A project without
+        // services has been removed.
         let spots = if project.services.is_empty() {
             self.spots_after_down(project).await
         } else {

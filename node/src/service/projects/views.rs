@@ -124,10 +124,12 @@ fn undelivered_files(seen: &BTreeMap<NodeId, Seen>) -> BTreeSet<String> {
 /// services of which only older versions run.
 fn warnings(info: &ProjectInfo, outdated: &[&str], seen: &BTreeMap<NodeId, Seen>) -> Vec<String> {
     let project = &info.project;
+    // `refusal`: why the project's Raft group has refused the last planned step.
     let mut warnings = Vec::from_iter(project.refusal.iter().cloned());
     for name in outdated {
         warnings.push(format!("{name} runs the version of an older deploy; deploy again"));
     }
+    // A restore has brought back data from before these services' `pre_start` hooks ran.
     for service in project.ahead_of_their_data() {
         warnings.push(format!(
             "{} runs on data from before its pre_start; `longshore up` runs that again, and `longshore history {}` lists the deploys for a rollback",
@@ -169,7 +171,7 @@ impl NodeApi {
     /// The views of these projects, in the same order. Asks their hosts, and all proxies.
     pub(super) async fn project_views(&self, all: Vec<ProjectInfo>) -> Vec<ProjectView> {
         let hosts = self.work.projects.hosts();
-        // Only settled projects show the problems of proxies.
+        // Only settled projects, which have services and no deploy under way, show proxy problems.
         let nodes = if all.iter().any(is_settled) { self.alive_members() } else { Vec::new() };
         let proxies = self.work.projects.proxies(nodes).await;
 
@@ -180,6 +182,8 @@ impl NodeApi {
             let mut view = self.project_view(&info, hosts).await;
             if is_settled(&info) {
                 self.add_proxy_problems(&mut view, &info.project, proxies);
+                // Neighbours are projects that share a network. `own` is this project as one of
+                // them.
                 if let Some(own) = info.project.neighbour() {
                     view.problems.extend(self.unreachable_neighbours(&own));
                 }
@@ -262,9 +266,11 @@ impl NodeApi {
             let home = project.home.and_then(|home| state.membership.get(home));
             let home_labels = home.map(|member| &member.profile.labels);
 
+            // `None` checks the permission without regard to the labels of a node.
             may_read_on(None)
                 && project.all_services().all(|service| {
                     // Spread replicas may run on any node with the required labels.
+                    // Only labels with a required value are known for certain.
                     let labels = service.places.requirements.labels.iter().cloned();
                     let required = labels.filter_map(|label| Some((label.key, label.value?))).collect();
                     may_read_on(if service.is_spread(&project.services) {

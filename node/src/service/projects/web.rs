@@ -178,6 +178,8 @@ pub(super) fn add(
 
     // This comes last, since scaling by requests needs the routes.
     let policy = given.scale.as_ref().map(|scale| scale_policy(service, scale)).transpose()?;
+    // `declared` keeps the file's number of replicas, but only once scaling has replaced that
+    // number.
     *service.elasticity = Elasticity { policy, declared: None };
     Ok(())
 }
@@ -299,10 +301,11 @@ impl<'a> WebChecker<'a> {
         if canary.is_some() {
             self.check_canary(service)?;
         }
+        // `rigidity` says what limits the number of containers, such as data or a fixed host port.
         if service.elasticity.policy.is_some()
-            && let Some(why) = service.rigidity(self.services)
+            && let Some(obstacle) = service.rigidity(self.services)
         {
-            return Err(format!("it cannot scale: {why}"));
+            return Err(format!("it cannot scale: {obstacle}"));
         }
         routes
             .iter()

@@ -60,7 +60,7 @@ pub(super) struct Data {
 
 impl Data {
     /// An entry and its ancestors, newest first.
-    fn line(&self, from: Option<u64>) -> impl Iterator<Item = u64> {
+    fn ancestry(&self, from: Option<u64>) -> impl Iterator<Item = u64> {
         std::iter::successors(from, |entry| self.entries[entry].parent)
     }
 
@@ -82,14 +82,15 @@ impl Data {
     /// The writes that are lost if a database whose last write was `head` goes on from the write
     /// `found`, or from an empty volume (`None`). Returns `None` if nothing is lost.
     fn loss(&self, head: u64, found: Option<u64>) -> Option<Loss> {
-        let kept: BTreeSet<u64> = self.line(found).collect();
-        let lost = self.line(Some(head)).take_while(|entry| !kept.contains(entry));
+        let kept: BTreeSet<u64> = self.ancestry(found).collect();
+        let lost = self.ancestry(Some(head)).take_while(|entry| !kept.contains(entry));
         let lost = Vec::from_iter(lost.map(|entry| self.entries[&entry]));
         let (oldest, later) = lost.split_last()?;
         Some(Loss {
             writes: lost.len(),
             first_at: oldest.at,
             last: self.entries[&head],
+            // `after_ms` is the running time since the write before, so the oldest adds none.
             running_ms: later.iter().map(|entry| entry.after_ms).sum(),
         })
     }
@@ -111,14 +112,15 @@ impl Data {
         // An automatic failover may lose up to `--max-loss`, but only from a host in trouble. A
         // node that answers hands its data over, also without an engine.
         let answers = |host: &HostCondition| host.has_node && host.has_majority;
-        let was_in_trouble =
-            !picture.held(last.host, picture.until_now(last.at.saturating_sub(LEASE_MS)), answers);
+        let since_before_last_write = picture.until_now(last.at.saturating_sub(LEASE_MS));
+        let has_always_answered = picture.held(last.host, since_before_last_write, answers);
+        let was_in_trouble = !has_always_answered;
         if was_in_trouble
             && let Some(max_loss_ms) = max_loss
             && running_ms <= max_loss_ms
         {
-            // The loss fits the limit only without the container's downtime. The report counts
-            // that.
+            // If the loss fits the limit only without the container's downtime, the simulation's
+            // report lists it as an exemption.
             if last.at - first_at > max_loss_ms {
                 picture.exemptions.excuse_once(Reason::Downtime, last.host, project, first_at..=last.at);
             }
@@ -153,7 +155,7 @@ impl Promise for Data {
     const CHECKED: &'static str = "starts have found all writes, or lost only what was allowed";
 
     /// Records each write and each consent to a loss, and judges a database at the first write
-    /// after its start.
+    /// after its start. Returns whether the event was such a first write, which counts as a check.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Wrote { host, service, entry, parent, is_first } => {

@@ -55,6 +55,7 @@ impl Grants {
         let exemptions = &picture.exemptions;
         let now = picture.now;
         match event {
+            // A host's condition has changed. One in trouble may restart a replaced worker.
             AppEvent::Hosts(_) => follow_troubles(picture),
             AppEvent::ClockStepped { .. } => self.follow_clock(picture),
             AppEvent::Departing { host } => {
@@ -66,6 +67,7 @@ impl Grants {
                 self.follow_departures(picture);
             }
 
+            // The operator says that the host is off. That excuses the host until it has caught up.
             AppEvent::DeclaredOff { host, project } => {
                 exemptions.open(Reason::DeclaredOff, *host, project, now)
             }
@@ -78,7 +80,8 @@ impl Grants {
                 exemptions.close(Reason::Removal, now, |exemption| exemption.project == *project);
             }
 
-            // A removal and a recovery excuse only the past, which the fleet may forget.
+            // A removal and a recovery excuse the past, which the fleet may forget. So their
+            // exemptions begin at time 0. A recovery's ends now, and a removal's at `Settled`.
             AppEvent::Removed { project } => {
                 for host in picture.hosts() {
                     exemptions.open(Reason::Removal, host, project, 0);
@@ -107,11 +110,12 @@ impl Grants {
         });
     }
 
-    /// All projects are excused while the control group's leader has a wrong clock. The times that
-    /// it has put on record matter until its certificates have expired.
+    /// All projects are excused while the control group's leader has a wrong clock. The exemption
+    /// then lasts until the certificates that were ordered with that clock have expired.
     fn follow_clock(&self, picture: &Picture) {
         let is_wrong = |host: &HostId| picture.clocks_ahead[host].unsigned_abs() > CLOCK_ERROR_MAX_MS;
         let leader_with_wrong_clock = self.leader.filter(is_wrong);
+        // A host that no longer leads with a wrong clock gets this future end for its exemptions.
         let until = picture.now + CERTIFICATE_LIFETIME_MS;
         picture
             .exemptions

@@ -15,6 +15,7 @@ impl Promise for Hints {
     const PROPERTY: Property = Property::Liveness;
     const CHECKED: &'static str = "hints were followed, and the applications run";
 
+    /// Returns whether the event counts as a checked case. An error is a broken promise.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             // The simulated operator has judged the hint: an error says what was wrong with it.

@@ -111,7 +111,8 @@ impl<P: Promise> Checker for PromiseChecker<P> {
     fn see(&mut self, Observation { at_ns, seen }: &Observation) -> Result<(), Violation> {
         let Self { picture, grants, promise, .. } = self;
         picture.now = at_ns / 1_000_000;
-        // In each arm, the promise judges the event before the picture records it.
+        // In each arm, the promise judges the event before the picture records it. `Ok(false)`
+        // means that the promise had nothing to check.
         let outcome = match seen {
             Seen::ContainerStarted { host, start, name, labels } => {
                 let Some(new) = picture.describe(*host, name, labels) else { return Ok(()) };
@@ -146,6 +147,7 @@ impl<P: Promise> Checker for PromiseChecker<P> {
             _ => Ok(false),
         };
 
+        // `grants` opens and closes the exemptions.
         grants.see(picture, seen);
         let violation =
             |what| Violation { promise: P::PROPERTY, checker: P::NAME.to_owned(), at_ns: *at_ns, what };

@@ -61,6 +61,8 @@ impl Promise for Orders {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "orders were needed";
 
+    /// Fails if the fleet registers a second ACME account, or orders a name again too early.
+    /// Returns whether the event counts as a check.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Ingress(IngressEvent::NewAccount) => {
@@ -159,6 +161,8 @@ impl Promise for Certificates {
     const PROPERTY: Property = Property::Liveness;
     const CHECKED: &'static str = "looks have found no certificate overdue";
 
+    /// Notes the names that the authority has refused, and those whose DNS record has moved to the
+    /// fleet. Checks the certificates that were seen. Returns whether the event counts as a check.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Ingress(IngressEvent::Challenged { name, is_proved: false }) => {
@@ -192,7 +196,8 @@ impl Promise for FloatingAddress {
     const CHECKED: &'static str = "looks have found the floating address in time";
 
     /// Fails if two hosts hold the floating address in the same term, or if the sound hosts reach
-    /// no holder for too long. `adrift` are the hosts that reach none.
+    /// no holder for too long. `adrift` are the hosts that reach none. Returns whether the event
+    /// counts as a check.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let AppEvent::Ingress(IngressEvent::Seen { holders, adrift, .. }) = event else { return Ok(false) };
         for (host, term) in holders {
@@ -248,10 +253,12 @@ impl Rollouts {
     fn check_canaries(&mut self, picture: &Picture, erring: &[String]) -> Result<(), String> {
         // Without an old container that serves, any version is better than none.
         let can_serve = |host: &HostCondition| host.has_engine && host.is_reachable && !host.is_lost;
+        // Whether every host could serve throughout the last `SERVED_FOR_MS`.
         let was_served =
             || picture.hosts().all(|host| picture.held(host, picture.last(SERVED_FOR_MS), can_serve));
 
         for project in erring {
+            // From now on, the project is excused from all checks of its rollouts.
             let is_first_sighting = self.excused.insert(project.clone());
             if is_first_sighting
                 && was_served()
@@ -283,6 +290,7 @@ impl Promise for Rollouts {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "looks at canaries and replicas";
 
+    /// Checks canaries and replica counts. Returns whether the event counts as a check.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             // A removal, or a command that may discard data, ends the checks of the project.

@@ -62,7 +62,7 @@ impl Promise for Once {
                     self.set_back.insert(project.clone(), picture.now);
                 }
             }
-            // A command may discard data, so it counts as such a return.
+            // A command has been allowed to discard data, which counts as such a return.
             AppEvent::Allowed { project, .. } => {
                 self.set_back.insert(project.clone(), picture.now);
             }

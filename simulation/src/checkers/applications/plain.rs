@@ -94,6 +94,7 @@ impl Plain {
         let step_ms = now - self.looked;
         self.looked = now;
 
+        // While a user's command for any project is under way, failing hosts are not noted.
         let is_commanded = picture.projects.keys().any(|project| picture.is_busy(project));
         if !is_commanded {
             self.notice_trouble(picture);
@@ -167,11 +168,12 @@ impl Plain {
 }
 
 impl Trouble {
-    /// Fails if the trouble has cost a project writes, or more uptime than the promise allows.
+    /// Fails if the trouble has cost a project writes, or if the project's downtime exceeds a plain
+    /// container's by more than [`SURCHARGE_MAX_MS`]. Long sudden troubles are exempt.
     fn judge(&self, shape: &ProjectShape, cost: &Cost) -> Result<(), String> {
         let length_ms = self.ended - self.began;
-        // The longest sudden trouble that the promise covers. After a longer one, the project may
-        // fail over.
+        // The longest sudden trouble that is judged. After a longer one, the project may fail over.
+        // `wait_ms` is the `--wait` of its automatic failover.
         let covered_ms = shape.wait_ms.map_or(TROUBLE_MAX_MS, |wait_ms| wait_ms - WAIT_MARGIN_MS);
         if self.is_sudden && length_ms > covered_ms {
             return Ok(());
@@ -212,6 +214,7 @@ impl Promise for Plain {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "troubles have cost no more than they cost a plain container";
 
+    /// Notes an event. Returns whether it has judged a trouble, and an error for a broken promise.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let now = picture.now;
         // Only a project with a start time has a plain container to be compared with.
@@ -224,7 +227,8 @@ impl Promise for Plain {
                 let state = if *runs { PlainContainers::StartedAt(now) } else { PlainContainers::Down };
                 self.plain.insert(*host, state);
             }
-            // The plain container beside the crashed one fails too, and its engine is about to.
+            // A plain container in the place of the crashed one would have crashed too. It counts
+            // as down until the host's engine starts again.
             AppEvent::Mishap { host, mishap: Mishap::Crash, .. } => {
                 self.plain.insert(*host, PlainContainers::Down);
             }

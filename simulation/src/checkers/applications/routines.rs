@@ -65,6 +65,7 @@ impl Promise for DueTimes {
         for old in picture.copies(&new.service) {
             // The fleet may have given up on a run whose host was in trouble.
             let since_before_its_start = picture.until_now(old.at.saturating_sub(HEALTHY_AFTER));
+            // `held`: the host has been healthy and has reached a majority for all of that time.
             if picture.held(old.host, since_before_its_start, is_sound) && !may_have_forgotten(picture, old) {
                 return Err(format!("{} has started beside {}", new.name, old.name));
             }
@@ -193,6 +194,8 @@ impl Promise for Commits {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "commits were deployed once";
 
+    /// Fails if a pushed commit is deployed out of order, twice without a reason, or too late.
+    /// Returns whether the event was a deploy, which the report counts.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             // Automatic deploys are held up. The operator resumes them, which may repeat a commit.

@@ -27,7 +27,8 @@ impl Truth {
     /// Judges a node's answer to a question that was `asked` at this time. The error continues the
     /// sentence "h1 says that".
     fn judge(&self, picture: &Picture, asked: u64, claim: &Claim) -> Result<(), String> {
-        // A claim is true if it was true at some time since then.
+        // An answer may be a little stale: a claim counts as true if it held at any time since
+        // `from`.
         let from = asked.saturating_sub(AGE_MAX_MS);
         match claim {
             Claim::Running { project, services, version } => {
@@ -50,6 +51,7 @@ impl Truth {
                 Err(format!("{project}/{name} runs on h{host}, but it does not"))
             }
             Claim::NoProblem => self.judge_health(picture, asked.saturating_sub(PROBLEM_WITHIN_MS)),
+            // `is_elsewhere`: a host other than the project's own has its newest recovery point.
             Claim::Protected { project, is_elsewhere: false, .. } => {
                 Err(format!("{project} is protected, but only its own host has its point"))
             }
@@ -67,8 +69,9 @@ impl Truth {
         }
     }
 
-    /// A project is not protected if one of its databases began after its newest point, which was
-    /// taken at `taken_ms`. The node need not know of a database that began after `from`.
+    /// Judges the claim that a project is protected by its newest recovery point, taken at
+    /// `taken_ms`. That is false if one of its running databases began on an empty volume after
+    /// that point. The node need not know of a database or a container that began after `from`.
     fn judge_point(&self, picture: &Picture, project: &str, taken_ms: u64, from: u64) -> Result<(), String> {
         for (service, begun) in &self.begun {
             let (its_project, name) = service;
@@ -117,6 +120,8 @@ impl Promise for Truth {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "claims of nodes were true";
 
+    /// Judges claims, and notes the facts that they are judged by. Returns whether it has judged
+    /// one.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         match event {
             AppEvent::Claimed { by, asked_ms, claim } => {

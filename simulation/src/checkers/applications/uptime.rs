@@ -57,6 +57,7 @@ fn may_end(picture: &Picture, ended: &Ended) -> bool {
     let since_before_the_end = |ms: u64| picture.until_now(at.saturating_sub(ms));
 
     // The host was in trouble recently, so the fleet may have moved the service away.
+    // `can_leave`: the fleet is allowed to run this service on another host.
     let was_given_up = can_leave(picture, &start.service)
         && !picture.held(start.host, since_before_the_end(HOST_PATIENCE_MS + CATCH_UP_MS), is_sound);
     let can_run_containers = |host: &HostCondition| host.has_engine && !host.is_lost;
@@ -165,6 +166,7 @@ fn host_available_since(picture: &Picture, last: &Ended) -> Option<u64> {
         let sound_since = picture.hosts().filter_map(|host| picture.since(host, is_sound)).min()?;
         return Some(sound_since.max(last.at) + HOST_PATIENCE_MS);
     }
+    // A healthy host has a working engine and node. A sound host also reaches a majority.
     if restarts_without_a_quorum(picture, last) {
         picture.since(last.start.host, is_healthy)
     } else {
@@ -176,7 +178,8 @@ fn host_available_since(picture: &Picture, last: &Ended) -> Option<u64> {
 fn restarts_without_a_quorum(picture: &Picture, Ended { start, at }: &Ended) -> bool {
     let handling = &picture.projects[start.project()];
 
-    // A node alone starts no container that it has not had time to note.
+    // Without a majority, a node restarts only containers of which it has made a local note. It
+    // needs `NOTED_WITHIN_MS` on a sound host to make that note.
     let noted = start.at + NOTED_WITHIN_MS;
     let is_noted = picture.held(start.host, Span { from: start.at, to: noted }, is_sound) && noted < *at;
 
@@ -185,11 +188,12 @@ fn restarts_without_a_quorum(picture: &Picture, Ended { start, at }: &Ended) -> 
         let removes = !matches!(mishap.kind, Mishap::Crash | Mishap::ForeignWriter);
         mishap.host == start.host && mishap.at >= start.at && removes
     });
-    // No command for the project has begun since the start, and none has ended after the end.
+    // The project's last command began before the container started, and ended before it ended.
     let is_untouched = handling.commanded < start.at && handling.settled < *at && !is_removed;
 
     // Automatic failover (`max_loss`) binds the containers to a lease, which needs a majority.
     let has_lease = handling.max_loss.is_some();
+    // `can_leave`: the fleet is allowed to run this service on another host instead.
     is_noted && is_untouched && !has_lease && !can_leave(picture, &start.service)
 }
 
@@ -298,6 +302,7 @@ impl Promise for Uptime {
             }
             _ => {}
         }
+        // `false`: these events do not add to the report's count of checks.
         Ok(false)
     }
 }

@@ -65,7 +65,7 @@ fn is_beyond_control(picture: &Picture, new: &Start, old: &Start) -> bool {
     if old.host == new.host {
         return false;
     }
-    // A lost host has died or has lost its first node, so nobody can stop its worker.
+    // A host is lost if it has died, or its original node is gone. Nobody can stop its worker then.
     let is_worker = !has_data(new.service_name());
     if is_worker && (picture.condition(old.host).is_lost || picture.condition(new.host).is_lost) {
         return true;
@@ -86,7 +86,7 @@ impl Promise for OneWriter {
     const CHECKED: &'static str = "databases and workers have started without a second one";
 
     /// Fails if a database or a worker starts beside another container of its service without an
-    /// excuse.
+    /// excuse. Returns whether the start was checked, for the count in the report.
     fn started(&mut self, picture: &Picture, new: &Start) -> Result<bool, String> {
         let (project, service) = &new.service;
         if new.is_foreign || !(has_data(service) || service == WORKER) {
@@ -104,6 +104,7 @@ impl Promise for OneWriter {
             if must_be_alone {
                 return Err(format!("{new} has started while {old} ran"));
             }
+            // `old`'s host has not seemed dead, so the fleet had no reason to replace `old`.
             return Err(format!("{new} has started beside {old}, of which only the node's process was away"));
         }
         Ok(true)
@@ -113,7 +114,8 @@ impl Promise for OneWriter {
         self.started(picture, start)
     }
 
-    /// At each tick, checks that a replaced worker does not outlive the return of its node.
+    /// At each tick, checks that a replaced worker does not outlive the return of its node. Returns
+    /// `Ok(false)` if it finds none: ticks do not count as checks in the report.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         if !matches!(event, AppEvent::Tick { .. }) {
             return Ok(false);

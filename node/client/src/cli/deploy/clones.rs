@@ -105,6 +105,7 @@ fn inside(tree: &Path, path: &Path) -> Option<PathBuf> {
 async fn fetch(repository: &Repository) -> Result<TemporaryFolder, String> {
     let folder = TemporaryFolder::create().map_err(|error| format!("no temporary folder: {error}"))?;
     let tree = folder.tree();
+    // Creates two subfolders: `git` for Git's own data, and `tree` for the checked-out files.
     git(&folder.path, &["init", "--separate-git-dir", "git", "tree"]).await?;
     git(&tree, &["remote", "add", "origin", &repository.url]).await?;
     git(&tree, &["fetch", "--depth", "1", "origin", &repository.reference]).await?;

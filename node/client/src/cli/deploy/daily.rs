@@ -147,6 +147,8 @@ async fn roll_back(cli: &mut CliContext<'_>, args: RollbackArgs) -> Result<(), C
     }
     let project = project_or_own(cli, project).await?;
 
+    // The node may warn about the rollback's effect on data. The user must accept these notes
+    // first, so the result does not print them again.
     let mut data_notes = DataNotes::new(yes);
     let mut begun = data_notes.roll_back(cli, &project, &RollbackRequest { to: deploy }).await?;
     data_notes.remove_printed(&mut begun, format.format, detach);
@@ -172,7 +174,8 @@ impl Change {
         self.run_with(cli, project, services, Format::Table, detach).await
     }
 
-    /// Like [`Self::run`], with the user's `--format` and `--detach`.
+    /// Restarts, stops or starts these services, or all if there are none. Waits for the end unless
+    /// `detach` is set, and prints the result in `format`.
     pub(super) async fn run_with(
         self,
         cli: &mut CliContext<'_>,

@@ -71,7 +71,8 @@ fn is_created_after(found: &Metadata, unix_ms: u64) -> bool {
 }
 
 /// Finds what has changed in the folder `root` after the Unix time `after_ms`, at or below the
-/// relative paths `from`. With [`EPOCH_MS`], it finds everything.
+/// relative paths `from`. With [`EPOCH_MS`], it finds everything. Files with new content count as
+/// `written`. New subfolders, and whatever may have been moved to its path, count as `arrived`.
 fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<Changed> {
     let mut changed = Changed::default();
     let mut pending =
@@ -100,7 +101,8 @@ fn changed_after(root: &Path, from: Vec<PathBuf>, after_ms: u64) -> io::Result<C
             }
         } else if found.is_dir() {
             let entries = match full.read_dir() {
-                // A database keeps its folder to itself.
+                // The user often cannot read a database's data folder. That is an error only if the
+                // folder itself has changed.
                 Err(error) if error.kind() == ErrorKind::PermissionDenied && !is_written => continue,
                 entries => entries.map_err(named)?,
             };

@@ -78,6 +78,7 @@ pub(super) fn is_special(path: &Path) -> bool {
 fn known_around(known: &StoreView, written: &str, local: &Path) -> Option<PathBuf> {
     let top = known.mount.strip_prefix("./").unwrap_or(&known.mount);
     let leaves_project_folder = written.starts_with("..") || written.starts_with('~');
+    // If `known` is the whole project folder, all of `written` is the part below it.
     let below = if top == "." && written != "." && !leaves_project_folder {
         Path::new(written)
     } else {
@@ -87,9 +88,10 @@ fn known_around(known: &StoreView, written: &str, local: &Path) -> Option<PathBu
     local.ancestors().nth(below.components().count()).map(Path::to_owned)
 }
 
-/// The writable folder that a mount belongs to: a folder of the deployed project that contains it
-/// and must stay, or else the mount's own source. `None`: nothing writes to it, or it is a socket
-/// or a device, or no relative path. `stores`: the folders of the project as it is deployed.
+/// The writable folder that a mount belongs to: the innermost of `stores` (the deployed project's
+/// folders) that contains it and must stay, or else the mount's own source. A folder must stay if
+/// the mount may write to data in it, or if a service outside this deploy writes to it. `None`:
+/// nothing writes to the source, or it is a socket or a device, or no relative path.
 fn writable_of(
     project: &Project,
     service: &Service,
@@ -180,9 +182,9 @@ impl Writable {
         }
     }
 
-    /// Sends its files if the node's `plan` asks for them, and enters the archive in `folder`. May
-    /// return a note for the user. `limit`: the most bytes of an archive. Without `sends`, the
-    /// files are only read.
+    /// Sends this folder's files if the node's `plan` asks for them, and enters the archive in
+    /// `folder`. May return a note for the user. `limit`: the most bytes of an archive. Without
+    /// `sends`, the files are only read.
     async fn pack(
         &self,
         cli: &mut CliContext<'_>,
@@ -264,8 +266,8 @@ pub(super) async fn add(
     for (writable, folder) in all.iter().zip(&mut request.folders) {
         let Some(plan) = rehearsal.folders.iter().find(|plan| plan.path == folder.path) else { continue };
 
-        // If the containers have used this folder in place before, only the user's changes are
-        // sent.
+        // A copy with data takes no more files. But if the containers have used the user's folder
+        // in place before (it is *detached*), the user's changes are sent, and only those.
         let may_be_detached = !plan.takes_files && !plan.in_place && !writable.is_data;
         if may_be_detached && detached != Detached::Ignore {
             let query =

@@ -236,6 +236,7 @@ pub(in crate::cli) async fn forward(cli: &mut CliContext<'_>, mut args: ForwardA
         return Err(CliError::new(Exit::Failed, format!("there is no project {name:?}")).hint("longshore ls"));
     }
     let pairs: Vec<PortPair> = args.ports.iter().map(|text| parse_ports(text)).collect::<Result<_, _>>()?;
+    // A dry run, so that missing rights or a missing container show before any port is opened.
     destination.check(pairs[0].remote).await?;
 
     // Each listener becomes a stream of connections, paired with their port in the container.

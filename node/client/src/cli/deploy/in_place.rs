@@ -181,6 +181,7 @@ pub(super) async fn return_folders(
 ) -> Result<(), CliError> {
     let project = cli.client.inspect_project(name).await?;
     let returns = plan(cli, &project, request).await?;
+    // An earlier `--in-place` may have returned the folders, and then ended before its deploy.
     if !returns.is_empty() || is_interrupted(&project) {
         request.services.iter_mut().for_each(|service| service.recreate = true);
     }
@@ -211,7 +212,8 @@ pub(super) async fn return_folders(
     }
 
     // No container may write to the data while it is copied.
-    let stopping = cli.client.stop_project(name, &ServiceChoice { services: Vec::new() }).await?;
+    let all_services = ServiceChoice { services: Vec::new() };
+    let stopping = cli.client.stop_project(name, &all_services).await?;
     follow::until_none_lags(cli, stopping, "stop", |service| !follow::has_stopped(service)).await?;
     for planned in returns {
         let hint = format!(

@@ -169,19 +169,23 @@ impl LocalBuilds {
         known: Option<&ProjectView>,
         on: Option<&String>,
     ) -> Result<(), CliError> {
+        // The project's host, its standby, and the node of `--on`.
         let own =
             known.iter().flat_map(|view| view.host.iter().chain(&view.standby)).chain(on).cloned().collect();
         let hosts = Hosts { all: cli.client.list_nodes().await?.nodes, own };
 
-        // The plans refer to the services as they were, while the loop changes them.
+        // `packer` and `builds` borrow the services as they were, while the loop changes them.
         let original = project.clone();
-        let mut packer = Packer::without_sending(&original, None, u64::MAX);
+        // The build contexts stay on this machine, so the fleet's size limit does not apply.
+        let no_limit = u64::MAX;
+        let mut packer = Packer::without_sending(&original, None, no_limit);
         let mut builds = Builds::forced(&original);
         for (name, service) in &mut project.services {
             let place = format!("{}: service {name}", service.place);
             let with_place =
                 |error: CliError| CliError { message: format!("{place}: {}", error.message), ..error };
 
+            // This request is never sent. It only collects the service's builds and options.
             let mut plan = ServiceRequest { name: name.clone(), ..ServiceRequest::default() };
             plan.container.options = service.options.clone();
             builds.add(cli, &mut packer, service, &mut plan).await.map_err(with_place)?;

@@ -116,6 +116,7 @@ pub(super) async fn of_project(
         if !has_service(&view, name) {
             return Err(no_service(&project, name));
         }
+        // A service for which the fleet's cache stands in has no container, and so no logs.
         refuse_a_cache(&view, name)?;
         selector += &format!(":{name}");
     }
@@ -136,5 +137,7 @@ async fn saved(
     let LogsQuery { tail, last_s, timestamps, on, .. } = options.query();
     let watch =
         cli.client.saved_logs(project, &SavedLogsQuery { service, tail, last_s, timestamps, on }).await?;
-    streams::print_logs(cli, String::new(), options, watch).await
+    // The user has named no container, so none is exempt from the prefix before its lines.
+    let unprefixed_container = String::new();
+    streams::print_logs(cli, unprefixed_container, options, watch).await
 }

@@ -39,6 +39,7 @@ pub(in crate::cli) async fn ls(cli: &mut CliContext<'_>, args: LsArgs) -> Result
     }
 }
 
+/// Lists a project's containers. A stale listing is printed too, but ends with `Exit::NoQuorum`.
 async fn show_project(cli: &mut CliContext<'_>, name: &str, list: ListArgs) -> Result<(), CliError> {
     let view = present_or_last_known(cli, name).await?;
     if list.quiet {
@@ -54,6 +55,7 @@ async fn show_project(cli: &mut CliContext<'_>, name: &str, list: ListArgs) -> R
     check_current(&[view])
 }
 
+/// Lists all projects. A stale listing is printed too, but ends with `Exit::NoQuorum`.
 async fn show_all_projects(cli: &mut CliContext<'_>, list: ListArgs) -> Result<(), CliError> {
     let views = cli.client.list_projects().await?;
     if list.quiet {

@@ -222,6 +222,7 @@ fn scale(text: &str) -> Result<(String, u32), &'static str> {
     parsed.ok_or("write a service and a number, such as web=3")
 }
 
+/// Runs a subcommand of `longshore deploy`. The default is `up`.
 pub(super) async fn deploy(cli: &mut CliContext<'_>, args: DeployArgs) -> Result<(), CliError> {
     match args.command {
         None => up(cli, args.up).await,
@@ -232,6 +233,7 @@ pub(super) async fn deploy(cli: &mut CliContext<'_>, args: DeployArgs) -> Result
         Some(DeployCommand::Start(args)) => args.run(cli, Change::Start).await,
         Some(DeployCommand::Exec(args)) => short_forms::exec_in_service(cli, args).await,
         Some(DeployCommand::Run(args)) => one_off::run(cli, args).await,
+        // The commands that also exist at the top level, such as `history` and `rollback`.
         Some(DeployCommand::Verb(verb)) => verb.run(cli).await,
         Some(DeployCommand::Ls(args)) => ls(cli, args).await,
         Some(DeployCommand::Logs { project, service, options }) => {

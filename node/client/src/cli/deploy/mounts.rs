@@ -93,6 +93,8 @@ impl<'a> Packer<'a> {
         self.notes.into_iter().collect()
     }
 
+    /// Packs files into an archive, and sends it to the node unless this packer only reads. Equal
+    /// requests share one archive.
     pub(super) async fn pack(
         &mut self,
         cli: &mut CliContext<'_>,
@@ -118,8 +120,11 @@ impl<'a> Packer<'a> {
         service: &compose::Service,
         request: &mut ServiceRequest,
     ) -> Result<(), CliError> {
+        // What recovery points leave out: disposable anonymous volumes, and absolute paths with
+        // `backup: false`.
         request.scratch = service.scratch.clone();
         request.unsaved = service.unsaved.clone();
+        // A command that prints a folder for recovery points.
         request.point = service.point.clone().map(|point| ServicePoint {
             tar: point.tar,
             path: point.path,
@@ -151,7 +156,8 @@ impl<'a> Packer<'a> {
 
         for grant in &service.configs {
             if let Content::File(path) = &self.project.configs[&grant.source] {
-                let archive = self.pack(cli, Packed::Mounted(path.clone(), Vec::new())).await?.digest;
+                let no_mount_points = Vec::new();
+                let archive = self.pack(cli, Packed::Mounted(path.clone(), no_mount_points)).await?.digest;
                 request.files.push(ServiceFile { archive, target: grant.target.clone() });
             }
         }

@@ -145,9 +145,11 @@ async fn until_ended(
 ) -> Result<StreamEnd, CliError> {
     let run = until_started(cli, project, run).await?;
     let exec = ExecRequest { on: run.node, ..ExecRequest::default() };
+    // `None`: neither stdout nor stderr is dropped.
     let end = attach::run_interactive(cli, &run.container, exec, attached, &mut Printer::only(None)).await?;
 
-    // A container that was stopped at its time limit may still exit with 0.
+    // A container that was stopped at its time limit may still exit with 0. `find_run` fails for
+    // such a run.
     if let Ok(view) = cli.client.project_activity(project).await {
         find_run(view, run.number)?;
     }

@@ -49,6 +49,7 @@ fn used_by_project(
             used.extend(placeholders.overlapping(path));
         }
     }
+    // `builders` are services outside this deploy that build an image which it may need.
     for service in project.services.values().chain(project.builders.values()) {
         for mount in &service.mounts {
             if let Source::Local { path, .. } = &mount.source {
@@ -57,6 +58,7 @@ fn used_by_project(
         }
 
         let Some(build) = &service.build else { continue };
+        // The build context is missing, and lies in a placeholder that the node cannot fetch.
         let lacks_source = !build.context.exists()
             && placeholders.around(&build.context).is_some_and(|placeholder| refused.contains(placeholder));
         let is_pulled_instead = lacks_source && service.image.is_some();

@@ -123,8 +123,8 @@ fn prebuilt_tag(project: &str, planned: &ServiceBuild) -> Option<String> {
     tag.parse::<ImageReference>().is_ok().then_some(tag)
 }
 
-/// Replaces builds by the images that `compose build` has made of the same files. `rebuilds`: those
-/// are first built again, as `--build` asks.
+/// Lets each service run the image that `compose build` has made of the same files, if the host has
+/// one, instead of building its own. If `rebuilds` (`--build`), first builds that image again.
 pub(super) async fn use_images(
     cli: &mut CliContext<'_>,
     mut host: BuildHost,

@@ -96,8 +96,9 @@ pub(super) async fn remove(
         return Box::pin(remove_with_data(cli, project, options)).await;
     }
 
-    // A user who may only stop the project cannot read this.
+    // An error is ignored: a user may be allowed to stop the project, but not to locate its data.
     let data = cli.client.project_data(project).await.ok();
+    // The reply shows the project as it was before the removal.
     let before = cli.client.remove_project(project, options.forget_data).await?;
     follow::until_removed(cli, &before).await?;
     cli.show(options.format.format, &before, |view, _| removed(view, data.as_ref(), options.forget_data))

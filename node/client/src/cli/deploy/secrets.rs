@@ -124,6 +124,7 @@ pub(super) fn secrets(project: &Project, service: &compose::Service) -> Result<V
         let copied = match content {
             // `Packer::mount` sends these.
             Content::File(_) => continue,
+            // An inline config is copied, unless its path is read-only, a tmpfs or a bind mount.
             Content::Value(_) => can_copy_to(service, &grant.target),
             Content::External(_) => false,
         };

@@ -203,6 +203,7 @@ pub(in crate::cli) async fn ps(cli: &mut CliContext<'_>, args: PsArgs) -> Result
     if is_plain
         && let Some(own) = of_folder(cli).await
         && !own.view.services.is_empty()
+        // A project of the same name may have been deployed from another folder.
         && check_origin(&own.view, &own.folder).is_ok()
     {
         cli.show(Format::Table, &own.view, project_view::container_table)?;

@@ -67,7 +67,8 @@ pub(in crate::cli) async fn up(cli: &mut CliContext<'_>, mut args: UpArgs) -> Re
     Box::pin(roll_out(cli, project, args)).await
 }
 
-/// Asks the node what this deploy would do to the fleet. Changes nothing.
+/// Asks the node what this deploy would do to the fleet. Changes nothing. `limits` has the outage
+/// to assume, and the downtime and data loss that are tolerated.
 pub(in crate::cli) async fn what_if(
     cli: &mut CliContext<'_>,
     mut args: UpArgs,
@@ -77,7 +78,7 @@ pub(in crate::cli) async fn what_if(
     let mut project = load(cli, &mut args)?;
     let mut local = LocalBuilds::new(&project, args.dry_run);
     let mut data_notes = DataNotes::new(args.yes);
-    // An error is returned only after the release, as in `put_on_record`.
+    // `local.release` removes the names of pushed images, so it runs also if `prepare` fails.
     let request = prepare(cli, &mut project, &args, &mut local, &mut data_notes).await;
     local.release(cli).await;
 
@@ -138,6 +139,7 @@ pub(super) async fn roll_out(
 ) -> Result<(), CliError> {
     let format = args.format.format;
     let after = if args.dry_run { AfterSubmit::ShowDryRun } else { AfterSubmit::new(args.detaches()) };
+    // Whether `failover` in the file is a single value, which concerns only projects without data.
     let has_plain_failover = project.protection.has_plain_failover;
 
     let begun = Box::pin(put_on_record(cli, project, args)).await?;
@@ -177,15 +179,19 @@ async fn submit(
     let settings = protection::settings_for(&cli.client, &project.protection).await?;
     let mut request = prepare(cli, &mut project, args, local, data_notes).await?;
     if args.in_place {
+        // Copies the data from the node's folders back to the user's own.
         Box::pin(in_place::return_folders(cli, &project.name, &mut request)).await?;
     }
 
     let mut order = DeployOrder::new(request);
     order.routes = web::route_options(&project);
     order.settings = settings;
+    // Asks for a recovery point before a service with data gets a newer image of its tag.
     order.point_first = !args.no_point;
+    // Submits the order, and again if the node first stops it for that point or for data notes.
     let begun = data_notes.deploy(cli, &project.name, order).await;
 
+    // `located` adds the compose file and line to the error.
     let mut begun = begun.map_err(|error| request::located(error, &project))?;
     // The notes of the compose file come before those of the node.
     begun.notes.splice(..0, project.notes);
@@ -218,6 +224,7 @@ async fn prepare(
     for service in &mut services {
         let is_named = args.services.is_empty() || args.services.contains(&service.name);
         service.recreate = args.force_recreate && is_named;
+        // Drops from `depends_on` the services that neither run nor are in this deploy.
         request::drop_absent_needs(service, project, known);
     }
 
@@ -297,6 +304,7 @@ async fn show_until_ended(
 
     let ended = follow::until_ended(cli, begun).await?;
     if ended.state == ProjectState::Deployed {
+        // Waits until the project's images would survive the loss of a host.
         Box::pin(wait_for_project(cli, &ended.name)).await;
     }
     cli.show(format, &ended, project_view::services)?;

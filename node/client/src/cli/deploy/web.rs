@@ -60,6 +60,7 @@ pub(super) fn web(project: &Project, given: &Web) -> Result<ServiceWeb, CliError
     })
 }
 
+/// Converts a route's options to the type of the API.
 fn options_of(route: &Route) -> RouteOptions {
     let given = route.options.clone();
     let mut options = RouteOptions::default();

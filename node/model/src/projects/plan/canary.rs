@@ -106,12 +106,14 @@ impl<'a> Planner<'a> {
                 old_answered += u64::from(seen.requests.answered);
             }
         }
+        // `container_of` has made the plan ask each host that has not answered yet.
         if lineup.old.iter().any(|old| self.awaits_answer(old.copy.node)) {
             return Some(Gate::Pending("is compared with its old version".to_owned()));
         }
 
         let old_per_mille = per_mille(old_errors, old_answered);
-        if per_mille(errors.into(), answered.into()) <= old_per_mille + u64::from(rules.errors_max) {
+        let margin_per_mille = u64::from(rules.errors_max);
+        if per_mille(errors.into(), answered.into()) <= old_per_mille + margin_per_mille {
             return None;
         }
         let step_number = step + 1;

@@ -40,21 +40,24 @@ impl<'a> Planner<'a> {
     pub(super) fn note_departures(&mut self, lineup: &Lineup<'a>) {
         let project = self.project;
         let service = lineup.service;
+        let fleet_knows_departures = self.hosts.know_0_26;
         // A global service gets no successor on another host, and a job is not meant to keep
         // running.
-        if !self.hosts.know_0_26 || service.copies == Copies::Global || project.is_job(&service.name) {
+        if !fleet_knows_departures || service.copies == Copies::Global || project.is_job(&service.name) {
             return;
         }
 
         for placed in lineup.all() {
             let from = placed.copy.node;
+            // An unproven container comes from a deploy, and has not passed the health gate itself.
             if !self.runs_on_draining_host(placed)
                 || placed.is_unproven()
                 || project.has_departure(&service.name, from)
             {
                 continue;
             }
-            // A container that can serve until its successor has passed is relocated instead.
+            // A container that can serve until its successor has passed is relocated instead. An
+            // exclusive project (`failover: manual`) never allows the two to run at the same time.
             if self.can_serve_meanwhile(lineup, placed) && !project.is_exclusive() {
                 continue;
             }

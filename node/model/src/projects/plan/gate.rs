@@ -83,7 +83,8 @@ impl Entrant<'_> {
     /// The health gate for a container on trial: judges it by its exits and its health check. A
     /// job, here, is a service whose completion others wait for.
     pub(super) fn judge(&self, now: LogTime) -> Gate {
-        // A server must keep running, so even exit code 0 is a failure.
+        // A server must keep running, so even exit code 0 is a failure. A container counts as one
+        // if it replaces a running container, or if the proxies lead clients to it.
         let is_server = self.kind == TrialKind::Replacing || self.service.is_served();
         match (&self.copy.state, self.seen) {
             (CopyState::Completed, _) if self.is_job() || !is_server => Gate::Passed,
@@ -192,6 +193,7 @@ impl Entrant<'_> {
     fn judge_running(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
         // Planted bug: every container passes, also one that is unhealthy or keeps exiting.
         longshore_core::mutant!("admit-without-a-gate" => return Gate::Passed);
+        // A container that exits with 0 and counts on being restarted need not keep running.
         if self.is_periodic(seen) {
             return Gate::Passed;
         }
@@ -224,7 +226,8 @@ impl Entrant<'_> {
 
     /// An unhealthy container fails once its time for a slow start is over, or if it does not run.
     fn judge_unhealthy(&self, seen: &SeenContainer, tried_ms: u64) -> Gate {
-        // An optional service gets none: others wait for it, although they can do without it.
+        // An optional service gets no time for a slow start, unless it replaces a running
+        // container: other services wait for it, although they can do without it.
         let is_dispensable =
             self.kind != TrialKind::Replacing && self.project.is_optional(&self.service.name);
         let start_ms = if is_dispensable { 0 } else { slow_start_ms(self.service) };

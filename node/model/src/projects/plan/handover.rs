@@ -18,12 +18,14 @@ impl Planner<'_> {
             return Preparation::Ready;
         }
 
+        // `seen` is the host's report on this project. Without one, the plan first asks for it.
         if let Some(seen) = self.seen_on(node) {
             if let Some(progress) = seen.prepared.get(&handover_key(action)) {
                 return progress.clone();
             }
             self.plan.hand_over = Some(node);
         }
+        // The host has reported no progress yet, so there is no text to show.
         Preparation::Working(String::new())
     }
 

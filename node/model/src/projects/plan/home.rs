@@ -82,7 +82,7 @@ impl<'a> Planner<'a> {
                 guide.name,
                 self.hosts.name(guide_home)
             ))),
-            _ => Some(Ok(guide_home)),
+            HostState::Closed | HostState::Leaving | HostState::Silent => Some(Ok(guide_home)),
         }
     }
 
@@ -92,7 +92,7 @@ impl<'a> Planner<'a> {
     fn free_home(&self) -> Result<NodeId, String> {
         let present = self.project.home;
         if let Some(home) = present
-            && self.stays_unchecked(home)
+            && self.stays_without_checking_constraints(home)
         {
             return Ok(home);
         }
@@ -115,11 +115,13 @@ impl<'a> Planner<'a> {
         {
             return Ok(standby.node);
         }
-        self.best(&roomy, &BTreeMap::new()).ok_or_else(|| "no host is ready".to_owned())
+        // There are no containers to spread, so the load of the hosts decides.
+        let containers_on = BTreeMap::new();
+        self.best(&roomy, &containers_on).ok_or_else(|| "no host is ready".to_owned())
     }
 
     /// Whether the project stays on `home` without a look at the constraints of its services.
-    fn stays_unchecked(&self, home: NodeId) -> bool {
+    fn stays_without_checking_constraints(&self, home: NodeId) -> bool {
         let state = self.hosts.state(home);
         let is_removed = self.project.phase == Phase::Removed;
         // A deploy may bring new constraints. Only a ready host can be checked against them.

@@ -68,6 +68,7 @@ impl<'a> Planner<'a> {
             return;
         }
 
+        // Asks the sample's host if it has not answered yet, but lets the plan stay idle.
         let Some(seen) = self.glance_at(sample) else { return };
         let Some(listened) = self.present_listeners(Member { service, placed: *sample, seen }) else {
             return;
@@ -197,8 +198,8 @@ impl<'a> Planner<'a> {
         let usual_ms = usual_start_ms(member.service);
         let longest_ms = usual_ms.saturating_mul(SLOW_STARTS_MAX);
 
-        // An added container gets the most time if the owner's version is known to listen. Others
-        // get what their health check may take, within limits.
+        // An added container gets the longest time if the owner's version has listened before. In
+        // all other cases, the member gets the time that its health check may take, within limits.
         let listened = self.project.listened.get(&owner.name);
         let has_version_listened = listened.is_some_and(|listened| listened.version == owner.version());
         if has_version_listened && role == TrialKind::Added {
@@ -232,7 +233,8 @@ impl<'a> Planner<'a> {
         let before = self.ports_open_before(placed, owner);
 
         let required: Ports = match role {
-            // The container stays, so only a changed port can fail it.
+            // The container is from before the deploy, whether it still ran or had ended. So only a
+            // changed port can fail it.
             TrialKind::Unchanged | TrialKind::Ended => {
                 let ever_open: Ports = before.union(&open).copied().collect();
                 self.changed_ports(service, seen, &ever_open)

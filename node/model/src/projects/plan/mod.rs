@@ -210,7 +210,8 @@ impl<'a> Planner<'a> {
         self.choose_home();
         self.plan_one_offs();
 
-        // Compose's containers are stopped only when all images are there.
+        // When the fleet takes a project over from Compose, `is_handed_over` stops Compose's
+        // containers. That must wait until all images are there.
         let is_prepared = self.prepare_changes();
         let may_change = is_prepared && self.is_handed_over();
 
@@ -218,6 +219,7 @@ impl<'a> Planner<'a> {
         for service in &project.services {
             self.plan_service(service, may_change);
         }
+        // A drain waits for the successors of the containers that it ends. Check on those waits.
         self.advance_departures();
 
         // The first host to ask for an image becomes its source. That should be the project's host,
@@ -239,7 +241,8 @@ impl<'a> Planner<'a> {
             return;
         }
 
-        // These record how the present containers work, before later steps remove them.
+        // Before later steps remove containers, record the ports that their successors must listen
+        // on, and the containers for whose successors a drain must wait.
         self.note_listeners(&lineup);
         self.note_departures(&lineup);
 
@@ -247,6 +250,7 @@ impl<'a> Planner<'a> {
         if !self.has_failed() {
             self.roll(&mut lineup, may_change);
         }
+        // Even after a failed rollout, keep the containers running in the version that they have.
         self.keep_up(&mut lineup);
     }
 
@@ -417,6 +421,7 @@ impl<'a> Planner<'a> {
         }
 
         let wanted = self.wanted_parts();
+        // The log identifies a container by the sub-operation (`part`, `sub`) that has started it.
         let has_only_wanted =
             |seen: &Seen| seen.containers.iter().all(|container| wanted.contains(&container.origin.sub));
         for &node in &project.vacated {
@@ -444,6 +449,7 @@ impl<'a> Planner<'a> {
         if project.phase == Phase::Removed && !self.info.one_offs.is_empty() {
             return false;
         }
+        // After a failed take-over, `is_handed_back` starts Compose's containers again.
         self.is_tidy() && self.is_handed_back()
     }
 
@@ -456,6 +462,8 @@ impl<'a> Planner<'a> {
         nodes.retain(|node| !self.hosts.is_lost(*node));
 
         let wanted = self.wanted_parts();
+        // The log still wants the sub-operation that has started the container, and no rename is
+        // due.
         let is_final =
             |container: &SeenContainer| wanted.contains(&container.origin.sub) && !container.awaits_name;
 

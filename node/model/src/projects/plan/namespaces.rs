@@ -44,6 +44,7 @@ impl<'a> Planner<'a> {
         let mut members = vec![owner];
         for service in self.joiners(owner.service) {
             for placed in self.copies_on(service, owner.placed.copy.node) {
+                // Skips a container that its host has not reported.
                 let Some(seen) = self.shown(&placed) else { continue };
                 let has_started = seen.running_ms.is_some() || seen.has_exited;
                 if has_started && owner.is_joined_by(&placed) {
@@ -78,6 +79,7 @@ impl<'a> Planner<'a> {
             copies.iter().all(|placed| {
                 let is_running = self.shown(placed).is_some_and(|seen| seen.running_ms.is_some());
                 let is_at_rest = (is_running && owner.is_joined_by(placed)) || placed.copy.state.has_exited();
+                // Proven: it has passed the health gate, and is not about to be replaced.
                 is_at_rest && self.is_proven(joiner, placed)
             })
         })

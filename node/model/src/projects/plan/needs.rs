@@ -147,6 +147,8 @@ impl<'a> Planner<'a> {
             // A restore may bring back a completed job that the record has forgotten. It counts as
             // completed unless it is among the services that have failed (`unready`).
             Condition::Completed => {
+                // A restore or a move leaves the run of a job stopped, and its copy without a
+                // container.
                 let is_restored = placed.run.stopped && placed.copy.was_replaced();
                 is_restored && !project.unready.contains(&need.service.name)
             }

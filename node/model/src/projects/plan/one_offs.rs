@@ -97,13 +97,14 @@ impl<'a> Planner<'a> {
             return self.push_one_off(OneOffStep::End { number, outcome: Outcome::Cancelled });
         };
 
+        // Plan again soon, in case it cannot start yet.
         self.wake_in(WAITING_PAUSE_MS);
         if let Some(why) = self.reason_to_postpone(one_off, service) {
             return self.wait(service, why.to_owned());
         }
         let node = match self.node_for_one_off(service) {
             Ok(node) => node,
-            // The deploy cannot end without its hook.
+            // The deploy cannot end without its hook, so it counts as blocked until a host fits.
             Err(why) if one_off.is_hook() => return self.block(service, why),
             Err(why) => return self.wait(service, why),
         };
@@ -192,6 +193,7 @@ impl<'a> Planner<'a> {
 
         self.push_one_off(OneOffStep::End { number: hook.number, outcome: outcome.clone() });
         if let Trigger::Hook { index, .. } = hook.trigger {
+            // This names the container whose output is added to the failure.
             self.plan.failed = seen.map(|seen| (node, seen.id.clone()));
             let why = deploy_failure::of_hook(index + 1, &service.name, &self.hosts.name(node), &outcome);
             self.fail_and_roll_back(service, why);
@@ -218,6 +220,7 @@ impl<'a> Planner<'a> {
             CopyState::Completed => Some(Outcome::Exited(0)),
             CopyState::Exited { code } => Some(Outcome::Exited(*code)),
             _ if run.stopped => Some(Outcome::Cancelled),
+            // `can_start`: the host answers. If it does not, the container may have run.
             CopyState::Down { why, .. } if host.can_start() => Some(Outcome::NotStarted(why.clone())),
             CopyState::Down { .. } => Some(Outcome::Unknown),
             _ if is_gone => Some(Outcome::Unknown),
@@ -260,6 +263,7 @@ impl<'a> Planner<'a> {
             let has_no_container = lineup.new.is_empty() && lineup.old.iter().all(|old| old.run.is_shelved());
             if has_no_container {
                 self.wait(service, "waits for a deploy in which its pre_start succeeds".to_owned());
+                // Its rollout has nothing left to do before that deploy.
                 self.settled.insert(&service.name);
             }
             return has_no_container;

@@ -24,6 +24,7 @@ pub fn judge_run(run: &Kept, seen: Option<&SeenContainer>, now: LogTime) -> Gate
     let entrant = Entrant {
         project: &Project::named(run.session.clone()),
         service: &service,
+        // It stays on one host, unlike the containers of a service that is spread over the fleet.
         is_spread: false,
         may_restart: false,
         kind: TrialKind::Added,
@@ -33,14 +34,16 @@ pub fn judge_run(run: &Kept, seen: Option<&SeenContainer>, now: LogTime) -> Gate
     entrant.judge(now).and_then(|| judge_listeners(run, &service, seen, now))
 }
 
-/// A container that has listened before must listen again. As for a restored service, any published
-/// port will do: older data may open other ones.
+/// If the container listened on a published port before the restore, it must listen again. Any of
+/// its published ports will do, since with older data it may open other ones.
 fn judge_listeners(run: &Kept, service: &Service, seen: Option<&SeenContainer>, now: LogTime) -> Gate {
     let CopyState::Up { since, .. } = run.copies[0].state else { return Gate::Passed };
     let Some(port) = run.listened_port() else { return Gate::Passed };
     let Some(open) = seen.and_then(SeenContainer::open_ports) else { return Gate::Passed };
 
-    let published = service.client_ports(&[]);
+    // The ports that an image exposes matter only to HTTP routes, and this service has none.
+    let exposed_by_image = [];
+    let published = service.client_ports(&exposed_by_image);
     // A container that is restored only to test a recovery point publishes nothing.
     let is_port_published = published.contains(&port);
     let listens_on_any = !published.is_disjoint(&open);

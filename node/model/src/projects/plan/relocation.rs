@@ -28,7 +28,9 @@ impl<'a> Planner<'a> {
     ) -> Step {
         let copy = placed.id;
         let part = placed.copy.part;
+        // The old container may serve now, or, if its host is lost, once that host returns.
         let may_serve = self.can_serve_meanwhile(lineup, placed) || self.may_serve_again(lineup, placed);
+        // `Step::Relocate` needs release 0.26.0 or later on all members.
         if self.hosts.know_0_26 && node != placed.copy.node && may_serve {
             Step::Relocate { copy, part, node, why }
         } else {
@@ -88,6 +90,7 @@ impl<'a> Planner<'a> {
     fn retire_predecessor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) {
         // The overlap ends without any change in the log.
         self.plan.is_idle = false;
+        // `changed` is no earlier than the `Step::Open` that gave the new container connections.
         let has_overlapped = self.info.now.0 >= self.project.changed.0 + OVERLAP_MS;
 
         let is_needed =
@@ -134,8 +137,8 @@ impl<'a> Planner<'a> {
         }
 
         // A predecessor on a lost host serves nobody, so the successor gets connections without the
-        // gate. But not while it is starting: its start would then end the predecessor, whose host
-        // may return.
+        // gate. But not while the successor is starting: when a start succeeds, the log drops a
+        // predecessor that no longer has all connections, and the lost host may still return.
         let is_alone = self.hosts.state(from) == HostState::Lost && placed.copy.state != CopyState::Starting;
         if has_predecessor_failed || is_alone {
             return self.plan.steps.push(Step::Open(placed.id));
@@ -162,8 +165,10 @@ impl<'a> Planner<'a> {
             project: self.project,
             service: lineup.service,
             is_spread: lineup.is_spread,
+            // No deploy will stop this container and start it again.
             may_restart: false,
-            // It may exit until the services that it uses have arrived too.
+            // An `Added` container may exit until the services that it uses are ready. Those may be
+            // changing hosts too.
             kind: TrialKind::Added,
             copy: placed.copy,
             seen: self.container_of(placed),

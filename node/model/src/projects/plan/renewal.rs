@@ -42,6 +42,7 @@ impl<'a> Planner<'a> {
             return None;
         }
         let needed = &service.ties.restarts_with;
+        // The rollouts of those dependencies must end first.
         if let Some(name) = needed.iter().find(|name| !self.settled.contains(name.as_str())) {
             return Some(format!("waits for {name}"));
         }
@@ -65,13 +66,14 @@ impl<'a> Planner<'a> {
     /// updated the service.
     fn last_update_of(&self, service: &'a Service) -> Option<LogTime> {
         let began = self.project.began;
+        // `new` has the copies of the wanted version.
         let starts = self.lineup(service).new.into_iter().filter_map(|placed| match placed.copy.state {
             CopyState::Up { since, .. } if since > began => Some(since),
             _ => None,
         });
 
-        // A job has ended by now, and the log has forgotten its start. If its version is new, the
-        // beginning of the deploy stands for that.
+        // A job (a service that runs to completion) has ended by now, and the log has forgotten its
+        // start. If its version is new, the beginning of the deploy stands for that start.
         let mut previous = self.project.previous.iter().flatten();
         let is_changed = previous.any(|old| old.name == service.name && old.version() != service.version());
         starts.max().or(is_changed.then_some(began))

@@ -59,6 +59,7 @@ impl<'a> Planner<'a> {
         }
 
         self.release_obsolete(lineup, may_change);
+        // The health gate may fail the deploy here. A `pre_start` hook holds up the other steps.
         self.judge_trials(lineup);
         if self.has_failed() || self.awaits_hook(lineup, may_change) {
             return;
@@ -118,9 +119,11 @@ impl<'a> Planner<'a> {
         // The kind of its trial tells what the container was when the deploy began.
         match new.trial_kind() {
             Some(TrialKind::Ended) => new.has_ended(),
+            // Others wait for this service to complete, which it cannot do on a lost host.
             Some(TrialKind::Unchanged) => self.is_lost_job(lineup, new),
             Some(TrialKind::Added | TrialKind::Replacing) => false,
-            // Release 0.14 puts no ended container on trial, so there its state must tell.
+            // Release 0.14 puts no ended container on trial, so while a node runs that
+            // release, the container's state must tell.
             None => !self.hosts.know_0_15 && (new.run.stopped || new.has_crashed()),
         }
     }
@@ -165,12 +168,12 @@ impl<'a> Planner<'a> {
     /// and returns them. A new copy is *proven* once it has passed the health gate.
     fn take_replica_surplus(&self, lineup: &mut Lineup<'a>, wanted: usize) -> Vec<Placed<'a>> {
         let proven = lineup.proven().count();
-        let updated_hosts = lineup.updated_hosts();
+        let hosts_with_proven = lineup.updated_hosts();
 
         // The copies that are needed least sort last: those that do not serve, and then old ones
         // beside a proven new one.
         let is_useless = |placed: &Placed<'_>| !placed.is_up() || self.is_on_lost_host(placed);
-        lineup.old.sort_by_key(|old| (is_useless(old), updated_hosts.contains(&old.copy.node)));
+        lineup.old.sort_by_key(|old| (is_useless(old), hosts_with_proven.contains(&old.copy.node)));
         lineup.new.sort_by_key(|new| (is_useless(new), new.id));
 
         // Each proven container frees an old one. Until the first has passed, all old ones stay,
@@ -224,10 +227,13 @@ impl<'a> Planner<'a> {
     /// containers that the project gives up on other hosts must be gone first, so this plans their
     /// removal and waits for it.
     fn vacate_other_hosts(&mut self, service: &Service, vacancy: Vacancy<'_>) -> bool {
-        if let Some(host) = self.unvacated(Some(vacancy.node)) {
+        // Another host may still have a container that an earlier plan has released.
+        let except_on = Some(vacancy.node);
+        if let Some(host) = self.unvacated(except_on) {
             self.wait_until_vacated(service, host);
             return false;
         }
+        // The container to be replaced is on another host, and must go before its successor starts.
         if let Some(old) = vacancy.old
             && self.must_vacate(&old, vacancy.node)
         {
@@ -310,12 +316,14 @@ impl<'a> Planner<'a> {
         let old = self.next_to_replace(lineup, claimed);
         let node = match old {
             Some(old) if lineup.is_spread && may_keep(old.copy.node) => old.copy.node,
+            // `None`: the choice counts all present copies as staying, including `old`.
             _ => self.node_for(lineup, None)?,
         };
         Ok(Some(Vacancy { node, old }))
     }
 
-    /// The first old copy that has no successor yet.
+    /// The first old copy that has no successor yet. `claimed`: the old copies for which this plan
+    /// has added one.
     fn next_to_replace(&self, lineup: &Lineup<'a>, claimed: &[CopyId]) -> Option<Placed<'a>> {
         let mut unclaimed = Vec::from_iter(lineup.old.iter().filter(|old| !claimed.contains(&old.id)));
 

@@ -39,7 +39,8 @@ impl<'a> Planner<'a> {
     }
 
     /// The services that a standby prepares. A project with data can only fail over from a recovery
-    /// point. Without one, the standby just keeps a second copy of files and build contexts.
+    /// point. Until it has a point, the standby prepares only the services with archives (uploaded
+    /// files and build contexts), so that these have a second copy.
     fn services_for_standby(&self) -> Vec<&'a Service> {
         let services = &self.project.services;
         // `holders` are the hosts with the newest point. Lasting pins are data that a failover
@@ -60,8 +61,8 @@ impl<'a> Planner<'a> {
         if let Some(of_guide) = self.standby_of_guide(home) {
             return node == of_guide;
         }
-        // A project that waits for a lost host sees it as only silent. That wait is for the hosts
-        // of its containers, and not for its standby.
+        // A lost standby is replaced at once. `state` cannot tell: it reports a lost host as
+        // `Silent` while the project waits for it, and that wait is meant for hosts of containers.
         if self.hosts.is_away(node) {
             return false;
         }

@@ -66,9 +66,10 @@ impl<'a> Planner<'a> {
             if self.is_on_lost_host(placed) {
                 // The startup does not wait for a container that no other host can take, as long as
                 // the service has another one.
-                let is_one_too_many = has_a_replica && self.node_for(&lineup, Some(placed)).is_err();
-                return is_one_too_many || service.copies == Copies::Global;
+                let may_be_skipped = has_a_replica && self.node_for(&lineup, Some(placed)).is_err();
+                return may_be_skipped || service.copies == Copies::Global;
             }
+            // Only the containers of a spread service may run elsewhere than on the project's host.
             placed.is_up() && (lineup.is_spread || self.home == Ok(placed.copy.node))
         };
         let are_all_up = lineup.new.iter().all(|placed| placed.has_ended() || is_in_place(placed));

@@ -30,7 +30,7 @@ impl<'a> Planner<'a> {
         // A backup, restore or move fails if the runs with volumes change.
         if !self.has_data_job() {
             for placed in lineup.all() {
-                // An anchor's copy is marked like one whose volumes were replaced.
+                // An anchor has no state of its own: `was_replaced` recognises it too.
                 let is_needed_anchor = job.uses_volumes() && placed.copy.was_replaced();
                 if !is_needed_anchor {
                     self.release(placed);

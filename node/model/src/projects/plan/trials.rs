@@ -39,6 +39,7 @@ impl<'a> Planner<'a> {
         let host = self.hosts.name(node);
         match gate {
             Gate::Passed => {
+                // `Admit` ends the trial in the record. The next line does so for this plan.
                 self.plan.steps.push(Step::Admit(placed.id));
                 lineup.new[index].trial = None;
             }
@@ -54,6 +55,7 @@ impl<'a> Planner<'a> {
             // The failure is recorded with the container's output, so it waits for the host's
             // answer. Until then the container must not count as proven.
             Gate::Failed(_) if self.awaits_answer(node) => {
+                // A container that had passed is on trial again, for this plan only.
                 lineup.new[index].trial.get_or_insert(Trial { kind: TrialKind::Added, is_hidden: true });
             }
             Gate::Failed(why) => {
@@ -73,8 +75,9 @@ impl<'a> Planner<'a> {
         index: usize,
         seen: Option<&'a SeenContainer>,
     ) -> Option<Gate> {
-        if let Some(why) = self.renew(lineup, index, seen) {
-            return Some(Gate::Pending(why));
+        // `renew` restarts the copy after an update of a dependency with `restart: true`.
+        if let Some(waits_for) = self.renew(lineup, index, seen) {
+            return Some(Gate::Pending(waits_for));
         }
 
         let placed = &lineup.new[index];
@@ -113,7 +116,10 @@ impl<'a> Planner<'a> {
             _ if placed.run.stopped => Gate::Failed("was stopped".to_owned()),
             _ if self.is_lost_job(lineup, placed) => Gate::Failed("was lost with its host".to_owned()),
             _ => {
+                // An `Entrant` is a container on trial. The containers of a *spread* service are
+                // placed on their own, and not on the project's host.
                 let is_spread = lineup.is_spread;
+                // The deploy may restart it because of `restart: true` in `depends_on`.
                 let may_restart = self.may_renew(service, placed);
                 Entrant { project, service, is_spread, may_restart, kind, copy, seen }.judge(self.info.now)
             }

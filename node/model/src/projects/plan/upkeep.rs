@@ -36,7 +36,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// With `failover: manual`, a container stays on a lost host. Tells the user what it waits for.
+    /// With `failover: manual` (the project is *exclusive*), a container stays on a lost host.
+    /// Tells the user what its service waits for.
     fn explain_manual_failover(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>) {
         let service = lineup.service;
         if !self.project.is_exclusive() || !self.hosts.is_away(placed.copy.node) {
@@ -46,7 +47,8 @@ impl<'a> Planner<'a> {
         // The message names the data on that host, if there is any. A spread service has none.
         let pin = if lineup.is_spread { None } else { self.pin_of(service) };
         let why = self.absence(placed.copy.node, pin);
-        // A deploy cannot end while one of its containers has yet to pass the health gate.
+        // A container on trial has yet to pass the health gate, and its deploy cannot end without
+        // it. `block` shows the reason as `wait` does, and also marks the plan as blocked.
         if placed.trial.is_some() {
             self.block(service, why);
         } else {
@@ -60,12 +62,12 @@ impl<'a> Planner<'a> {
         if self.is_running_job(lineup.service, placed) {
             return;
         }
-        // In a drain the successor must listen and work as this container does, so the plan waits
-        // for its host's answer.
+        // In a drain, the successor is judged by what this container does, such as the ports on
+        // which it listens. So the plan waits until the host has reported on its containers.
         if self.runs_on_draining_host(placed) && self.awaits_answer(placed.copy.node) {
             return;
         }
-        // The pause before its next start ends without any change in the log.
+        // Its restart back-off ends without any change in the log, so the leader must plan again.
         if placed.is_down() {
             self.plan.is_idle = false;
         }
@@ -95,6 +97,7 @@ impl<'a> Planner<'a> {
             // It has nowhere to go, but still runs.
             Err(_) if placed.is_up() && does_host_work => None,
             Err(why) => {
+                // Shows users the reason, and notes that no deploy can end without a host.
                 self.block(lineup.service, why);
                 None
             }
@@ -103,7 +106,8 @@ impl<'a> Planner<'a> {
 
     /// Gives a copy a new container on `node`, once the services that it needs run.
     fn replace(&mut self, lineup: &mut Lineup<'a>, placed: &Placed<'a>, node: NodeId, why: String) {
-        // No other host was found, and a new container on the same one would gain nothing.
+        // The best host is the copy's present one. There, only a broken container is worth
+        // replacing.
         if node == placed.copy.node && !self.is_broken(lineup, placed) {
             return;
         }
@@ -114,7 +118,8 @@ impl<'a> Planner<'a> {
             return;
         }
 
-        // A spread replica comes back at once, unless a user has just started its service.
+        // A spread replica is replaced without waiting for the services that it needs. After a
+        // user's `start` it does wait for them, so that the services start in order.
         let ignores_needs = lineup.is_spread && !placed.copy.was_started();
         if ignores_needs || self.are_needs_running(lineup.service) {
             let step = self.replacement(lineup, placed, node, why);
@@ -181,13 +186,16 @@ impl<'a> Planner<'a> {
         if host_state == HostState::Leaving {
             return Some(format!("{} is being drained", self.hosts.name(node)));
         }
-        // An old version stays where it is until its successor has passed.
+        // Only the current version follows a project that has moved. An old version stays where it
+        // is until its successor has passed the health gate.
         if !lineup.is_spread && self.has_project_left(node) && lineup.is_current(placed) {
             return Some("its project has moved".to_owned());
         }
         if lineup.is_spread && placed.run.ails_again(index) {
             return Some("its health check failed again".to_owned());
         }
+        // A copy that has joined another service's namespace, as with `network_mode: service:...`,
+        // needs a new container whenever that service, the owner, has got one.
         let owner = self.replaced_owner(lineup, placed)?;
         Some(format!("{} has a new container", owner.name))
     }

@@ -141,6 +141,7 @@ impl AutoDeployer {
         }
 
         // A user who has asked for the poll waits for its result, even if nothing has changed.
+        // `is_final` ends that wait: no deploy follows.
         if state != source.state || source.is_asked {
             self.record(&project.name, AutomationChange::Looked { stamp, state, is_final: true }).await?;
         }

@@ -163,6 +163,8 @@ impl AutoDeployer {
                 for project in state.projects().all() {
                     let name = &project.name;
                     let automation = &project.daily.automation;
+                    // Keeps this project's last poll. The polls left in `earlier_polls` are
+                    // dropped.
                     polls.take_over(&mut earlier_polls, name);
                     // An order names the newer images that a user or a schedule wants deployed.
                     if automation.order.is_some() {
@@ -174,6 +176,7 @@ impl AutoDeployer {
                         continue;
                     }
                     let runs = Vec::from_iter(state.operations().of_project(name));
+                    // Reports a fault while the automatic deploys wait for a user.
                     self.note_held_deploys(project, &runs);
                     if project.automation_waits(&runs).is_some() {
                         continue;
@@ -196,7 +199,8 @@ impl AutoDeployer {
             tag_checks_ms.retain(|_, check_ms| *check_ms <= now_ms);
             due.extend(tag_checks_ms.into_keys().map(|project| Task { action: Action::CheckTags, project }));
         }
-        // A rebuild holds the projects that it has not brought back yet.
+        // While the fleet is rebuilt from a backup target, a project that the rebuild keeps from
+        // starting gets no tasks.
         self.core.group.with_state(|state| due.retain(|task| !state.targets.holds(&task.project)));
         due
     }

@@ -16,6 +16,8 @@ use crate::service::ingress::{Duty, FAR_TIMEOUT, NODES_AT_ONCE};
 
 /// Within a LAN.
 const NEAR_TIMEOUT: Duration = Duration::from_millis(500);
+/// A proxy answers the probe whatever its `Host` header says.
+const ANY_HOST_HEADER: &str = "up";
 const ADDRESSES_INTERVAL: Duration = Duration::from_secs(2);
 /// After a failure of `ingress.address_command`.
 const PROGRAM_PAUSE: Duration = Duration::from_secs(10);
@@ -118,9 +120,9 @@ impl IngressReconciler {
     ) -> bool {
         match self.condition_of(holder, silent).await.action() {
             FloatAction::Keep => false,
-            // The proxy of a silent node may still serve.
+            // The proxy of a silent node may still serve, so probe it over HTTP.
             FloatAction::MoveUnlessItAnswers => {
-                self.probes.ask_up(address, "up", NEAR_TIMEOUT).await.is_err()
+                self.probes.ask_up(address, ANY_HOST_HEADER, NEAR_TIMEOUT).await.is_err()
             }
             FloatAction::Move => true,
         }
@@ -172,8 +174,8 @@ impl IngressReconciler {
         let ask = |ActiveHost { node, address }: ActiveHost| async move {
             let serves = match self.probes.proxy_of(node, FAR_TIMEOUT).await {
                 Some(proxy) => proxy.listens,
-                // The proxy of a silent node may still serve.
-                None => self.probes.ask_up(address, "up", FAR_TIMEOUT).await.is_ok(),
+                // The proxy of a silent node may still serve, so probe it over HTTP.
+                None => self.probes.ask_up(address, ANY_HOST_HEADER, FAR_TIMEOUT).await.is_ok(),
             };
             serves.then(|| format!("{}={}", node_name(&self.core, node), address.ip()))
         };
@@ -197,11 +199,13 @@ impl IngressReconciler {
             let has_changed = told != hosts;
             told.clone_from(&hosts);
             if !has_changed || hosts.is_empty() {
-                self.failing_duties.note(Duty::AddressCommand, false);
+                let is_failing = false;
+                self.failing_duties.note(Duty::AddressCommand, is_failing);
                 continue;
             }
 
-            // To a leader that is cut off, all others seem dead.
+            // To a leader that is cut off, all others seem dead. Catching up needs a quorum, so it
+            // keeps such a leader from running the command.
             if self.log.catch_up().await.is_err() {
                 told.clear();
                 continue;

@@ -40,6 +40,7 @@ fn action_for(ingress: &Ingress, name: &str, tls: Tls, now_ms: u64) -> Option<Ac
     if issuance.awaits_dns(now_ms) {
         return Some(Action::WatchDns);
     }
+    // An ACME authority can tell in which window of time its certificate should be renewed.
     let is_from_acme =
         issuance.certificate.is_some() && matches!(ingress.source_for(name, now_ms), Some(Source::Acme(_)));
     is_from_acme.then_some(Action::AskForWindow)
@@ -122,7 +123,8 @@ impl IngressReconciler {
                 Some(now_ms) => self.read(|ingress| due_tasks(ingress, &routed, now_ms)),
                 None => BTreeSet::new(),
             };
-            // Since when a name has led to the fleet counts only while a task watches its DNS.
+            // `leading_here` records since when each name has led to this fleet. Once no task
+            // watches a name's DNS, that time may be wrong, so it is dropped.
             let is_watched =
                 |name: &String| due.contains(&Task { action: Action::WatchDns, name: name.clone() });
             shared.leading_here.lock().retain(|name, _| is_watched(name));

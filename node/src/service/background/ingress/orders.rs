@@ -340,7 +340,8 @@ impl<'a> Attempt<'a> {
             let new = match &old {
                 None => Account { sealed_key: self.new_sealed_key()?, ..Account::default() },
                 Some(account) => {
-                    // An account gets its URL when it is registered.
+                    // An account gets its URL when it is registered. `take` makes `forgotten` count
+                    // only once, since registering it again may yield the same account.
                     let is_registered = !account.url.is_empty() && old != forgotten.take();
                     if is_registered {
                         return Ok((self.login(&authority, account)?, account.clone()));
@@ -377,6 +378,7 @@ impl<'a> Attempt<'a> {
         let projects = &self.reconciler.projects;
         loop {
             let mut are_ready = true;
+            // `front` asks a node whether its proxy listens, and can answer this challenge.
             let ask = |node| async move { Some(projects.front(node, &self.name, thumbprint).await) };
             ask_living_members(self.core, ask, |_, proxy| {
                 are_ready &= proxy.is_some_and(|proxy| proxy.listens && proxy.proves);
@@ -420,7 +422,9 @@ impl<'a> Attempt<'a> {
     async fn order(&mut self, login: &Login, account: &Account, proof: Proof) -> Result<Certificate, Halt> {
         if proof == Proof::Http {
             let _ = Runtime::timeout(PROXIES_TIMEOUT, self.until_proxies_prove(&account.thumbprint)).await;
-            // The order is tried anyway: behind NAT, a host may not reach its own public address.
+            // Notes whether the name leads elsewhere than to the fleet, so that `report` can blame
+            // a refusal on DNS. Formats before 0.28 cannot record that. The order is tried anyway:
+            // behind NAT, a host may not reach its own public address.
             self.led_elsewhere |= self.core.formats.agreed() >= FormatLevel::V0_28
                 && self.reconciler.probes.leads_elsewhere(&self.name).await;
             // Planted bug: each refusal is blamed on DNS, so the pause after it can end early.
@@ -464,6 +468,7 @@ impl<'a> Attempt<'a> {
                     return Err(Halt::Failed(AcmeError::Limited(why, Duration::ZERO)));
                 }
                 Progress::Challenged(value) if !has_answered => {
+                    // Publishes the challenge's TXT record, unless this attempt has done so.
                     if proof == Proof::Dns && self.presented.as_ref() != Some(&value) {
                         self.presented = Some(value.clone());
                         self.change_dns("present", value).await?;

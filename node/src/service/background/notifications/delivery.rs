@@ -64,6 +64,8 @@ impl Notifier {
             let receivers = self.core.group.with_state(|state| state.notifications.receivers.clone());
             states.retain(|name, _| receivers.contains_key(name));
 
+            // The message that this node has lost or regained the majority, if one is due. Without
+            // a majority no log can record it, so it is queued in memory, in `unrecorded`.
             let news = if receivers.is_empty() { None } else { self.news_of_majority(&mut minority) };
             for (name, receiver) in &receivers {
                 let state = states.entry(name.clone()).or_default();
@@ -158,8 +160,10 @@ impl Notifier {
                 tracing::warn!(receiver = name, why, "cannot send a notification; retrying");
                 Failing { since: began, backoff: Backoff::new(FIRST_PAUSE) }
             });
+            // The receiver's `Retry-After` can lengthen the pause, up to `RETRIED_FOR`.
             let pause = failing.backoff.next_pause(RETRIED_FOR.min(*retry_after));
             state.not_before = Some(Instant::now() + pause);
+            // `age` is the message's time on record, which includes attempts by earlier leaders.
             if failing.since.elapsed().max(age) < RETRIED_FOR {
                 return;
             }

@@ -30,7 +30,8 @@ fn has_code(topic: &Topic, codes: &[Code]) -> bool {
     codes.iter().any(|code| code.name() == topic.code)
 }
 
-/// Whether a problem is a *failure*, which is announced without waiting whether it lasts.
+/// Whether a problem is a *failure*. Failures are announced at once; other problems wait until one
+/// has lasted for [`LASTING_MS`].
 fn is_failure(topic: &Topic) -> bool {
     has_code(
         topic,

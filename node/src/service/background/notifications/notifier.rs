@@ -118,7 +118,9 @@ impl Notifier {
         }
     }
 
-    /// Puts a message on record if problems have begun or ended since the last one.
+    /// Puts a message on record if problems have begun or ended since the last message, unless that
+    /// one is too recent. `digest` tracks how long each problem has lasted, with this node's
+    /// `uptime_ms` as its clock.
     async fn post_changes(&self, digest: &mut Digest, uptime_ms: u64) {
         let Survey { present, silent } = self.survey().await;
         let now = self.core.group.log_time();
@@ -141,6 +143,7 @@ impl Notifier {
                 unix_ms: Runtime::unix_time_ms(),
                 begun,
                 ended,
+                // The number of problems left out. The group sets it when it shortens the message.
                 more: 0,
             })
         });
@@ -161,6 +164,7 @@ impl Notifier {
             stream::iter(questions).buffered(NODES_AT_ONCE).collect().await;
 
         let mut problems = self.api.fleet_problems().await;
+        // Drop the problems that are mere summaries. The nodes' answers list those one by one.
         problems.retain(|problem| !is_summarised(problem.code));
         let mut notices = unmuted_notices(problems);
         let mut silent = BTreeSet::new();
@@ -172,6 +176,7 @@ impl Notifier {
         }
 
         // A node's own notice comes later, and so replaces the leader's on the same topic.
+        // `with_host` adds the host's name to the text.
         let present =
             notices.into_iter().map(|notice| (notice.topic.clone(), self.with_host(notice))).collect();
         Survey { present, silent }

@@ -22,8 +22,9 @@ pub(in crate::service) struct FollowedCommit {
 }
 
 impl FollowedCommit {
-    /// Makes the repository the origin of a deploy request, and clears the paths in it: they name
-    /// only the temporary folder of the checkout. Fails if the files name another project.
+    /// Completes a deploy request that was made from a checkout of the repository. Sets the
+    /// repository as its origin, and clears its paths, which name only a temporary folder. Fails if
+    /// `name`, the project in the compose files, is not the one that follows the repository.
     pub(in crate::service) fn complete(
         &self,
         name: &SessionId,
@@ -54,6 +55,7 @@ pub(in crate::service) fn open_secret(
     let Some(name) = name else { return Ok(None) };
     let secret = ServiceSecret { name: name.clone(), ..ServiceSecret::default() };
     core.group.with_state(|state| {
+        // Nothing is mounted: this checks the project's access, and finds the encrypted value.
         let mount = secret_mount(state, project.as_str(), &secret)?;
         open_project_secret(state, name, &mount.sealed)
             .map(Some)

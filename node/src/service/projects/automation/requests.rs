@@ -90,8 +90,11 @@ impl AutomationService for NodeApi {
         name: String,
         request: UpdateRequest,
     ) -> Result<Vec<ImageStatusView>, ApiError> {
+        // Checks the permission. `this` is the API with the client's current rights.
         let (this, info) = self.to_change(&name, &[Permission::Run]).await?;
+        // Refuses while a deploy or its rollback is under way.
         check_settled(&info.project)?;
+        // `chosen` gives the named services, or all if the request names none.
         let mut images =
             this.compare_images(&info, chosen(&info.project, &request.services)?, Asker::User).await;
         let ProjectInfo { project, runs, .. } = info;
@@ -115,8 +118,10 @@ impl AutomationService for NodeApi {
         Ok(images)
     }
 
+    /// Lets the project `name` follow the Git repository in `request`.
     async fn follow_source(&self, name: String, request: FollowRequest) -> Result<ActivityView, ApiError> {
-        // The change must go through `this`, which has the client's current rights.
+        // The change must go through `this`, which has the client's current rights. `confirmed`
+        // returns `None` if `self` has them already.
         let this = self.confirmed().await?.unwrap_or_else(|| self.clone());
         let name: SessionId = name.parse().map_err(invalid)?;
         this.permit_following(&name).await?;
@@ -131,6 +136,8 @@ impl AutomationService for NodeApi {
             .try_for_each(|it| open_secret(&this.core, &name, it.as_ref()).map(drop))?;
 
         // An unrelated repository must not replace a running project of the same name unasked.
+        // `daily.repository` (where the project was deployed from) and `place()` are both
+        // `REMOTE#FOLDER`.
         let known = this.router.project(&name).await.map_err(router_error)?.map(|info| info.project);
         if let Some(other) = known.filter(|it| {
             !takes_over && !it.services.is_empty() && it.daily.repository != Some(repository.place())

@@ -50,8 +50,10 @@ impl NodeApi {
             return view;
         }
 
+        let asks_registry = true;
         let found = match asker {
-            Asker::User => self.work.projects.resolve(node, tag.clone(), true).await,
+            Asker::User => self.work.projects.resolve(node, tag.clone(), asks_registry).await,
+            // May reuse an answer of Docker Hub that is some minutes old.
             Asker::Schedule => self.work.projects.resolve_sparingly(node, tag.clone()).await,
         };
         match found.digest {
@@ -59,7 +61,7 @@ impl NodeApi {
             Err(why) => view.error = Some(why),
         }
         // A registry's multi-platform tag also gets a new digest if only another platform's image
-        // changes. That is no update.
+        // changes. That is no update. A tag that was pushed to the fleet itself skips this check.
         if let Some(new) = view.newer.as_ref().and_then(|digest| tag.with_digest(digest).ok())
             && self.work.projects.layers().pushed(&tag).is_none()
             && self.changes_only_other_platforms(info, service, &new).await
@@ -135,6 +137,7 @@ impl NodeApi {
         let has_backup_off = |path: &str| {
             project.services.iter().any(|it| it.setup().data.unsaved.iter().any(|it| it == path))
         };
+        // The *data paths* are the writable host paths that a container binds directly.
         let unprotected =
             project.services.iter().flat_map(model::Service::data_paths).find(|path| !has_backup_off(path));
         if let Some(path) = unprotected {

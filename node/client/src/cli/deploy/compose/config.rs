@@ -66,12 +66,16 @@ impl ConfigOptions {
     }
 }
 
+/// `compose config`: checks the compose files, and prints them merged, or a list of names from
+/// them.
 pub(super) fn config(
     files: &Files,
     options: &ConfigOptions,
     terminal: &mut Terminal,
 ) -> Result<(), CliError> {
     let input = files.input_for(&options.named);
+    // The short form, typed without `compose`, hides the values of variables, build arguments and
+    // configs unless the user asks for them.
     let shows_values = options.show_values || !files.is_short;
     let (project, merged) = longshore_compose::merged(&input, shows_values).map_err(usage)?;
     check_schedules(&project)?;

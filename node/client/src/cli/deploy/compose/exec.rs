@@ -91,7 +91,8 @@ pub(super) async fn exec(
     }
 
     let selection = files.select_deployed(cli, &words).await?;
-    let container = running_container(&selection.view, &words[0], index, None)?;
+    let only_on_node = None;
+    let container = running_container(&selection.view, &words[0], index, only_on_node)?;
     let name = container.name.clone();
     let on = Some(container.node.clone());
 

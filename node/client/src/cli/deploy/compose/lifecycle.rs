@@ -281,7 +281,8 @@ pub(super) async fn down(
     let removes_orphans =
         options.remove_orphans || selection.file.as_ref().is_some_and(|file| file.removes_orphans);
     let staying = staying_services(&selection, removes_orphans);
-    // Compose leaves orphans and other profiles alone. A plain `longshore down` removes them too.
+    // Compose leaves orphans and other profiles alone. A plain `longshore down`, typed without
+    // `compose` (`is_short`) and without services, removes them too.
     let removes_all = staying.is_empty() || files.is_short && options.services.is_empty();
     let staying = staying.join(", ");
 
@@ -292,6 +293,7 @@ pub(super) async fn down(
                 CliError::new(Exit::Usage, message).hint(format!("longshore down --volumes -p {name}"))
             );
         }
+        // Refuses to delete the data of a project that came from another folder of the same name.
         files.check_owner_of_data(&selection.view)?;
     }
 
@@ -320,7 +322,7 @@ fn staying_services(selection: &Selection, removes_orphans: bool) -> Vec<String>
     staying
 }
 
-/// The arguments with which `longshore down` does what this line asks for.
+/// Translates `options` into the arguments of the command that removes a whole project.
 fn whole_project_args(
     files: &Files,
     project: &str,
@@ -330,7 +332,8 @@ fn whole_project_args(
     if options.volumes {
         words.push("--volumes");
     }
-    // The user has typed `compose down`, and Compose deletes no folders and does not ask.
+    // `is_short`: the user has typed `longshore down`. `longshore compose down` acts as Compose
+    // does, which deletes no folders and does not ask.
     if !files.is_short {
         if options.volumes {
             words.push("--keep-folders");

@@ -187,7 +187,9 @@ fn distinct_values(field: &str, rows: &[Value]) -> String {
     lines.concat()
 }
 
+/// `compose ps`: lists the containers of the services that the user has named, or of all services.
 pub(super) async fn ps(cli: &mut CliContext<'_>, files: &Files, options: PsOptions) -> Result<(), CliError> {
+    // `--filter status=STATE` is parsed to `STATE`, and means the same as `--status STATE`.
     let states = Vec::from_iter(options.status.iter().chain(&options.filter).map(String::as_str));
     let mut rows = Vec::new();
     if let Some(mut selection) = files.select(cli, &options.named).await? {
@@ -214,7 +216,8 @@ pub(super) async fn ps(cli: &mut CliContext<'_>, files: &Files, options: PsOptio
     cli.print(&rows::render(&options.format, &columns, &rows, cli.terminal.stdout_colour)?)
 }
 
-/// Prints a table, or one JSON array. Only `ps` has a line of JSON for each row.
+/// Prints `rows` in the `format` of `--format`. `json` gives one array here, whereas
+/// [`rows::render`] would give one line for each row.
 fn print_list(
     cli: &mut CliContext<'_>,
     format: &str,
@@ -282,6 +285,7 @@ pub(super) async fn port(
     }
 }
 
+/// `compose stats`: runs `longshore stats` for the running containers of the selected services.
 pub(super) async fn stats(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -294,11 +298,11 @@ pub(super) async fn stats(
         return Ok(());
     }
 
-    let mut words = Vec::from_iter(running.iter().map(|member| member.container.id.as_str()));
+    let mut command_line = Vec::from_iter(running.iter().map(|member| member.container.id.as_str()));
     if options.no_stream {
-        words.push("--no-stream");
+        command_line.push("--no-stream");
     }
-    crate::cli::stats::stats(cli, args_of(&words)?).await
+    crate::cli::stats::stats(cli, args_of(&command_line)?).await
 }
 
 /// `compose ls`: lists the projects with running containers, and with `--all` also the stopped

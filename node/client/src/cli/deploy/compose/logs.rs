@@ -63,6 +63,7 @@ fn parse_tail(text: &str) -> Result<Tail, &'static str> {
     text.parse().map(|lines| Tail { lines: Some(lines) }).map_err(|_| "write a number of lines, or all")
 }
 
+/// `compose logs`: prints the logs of the selected services.
 pub(super) async fn logs(
     cli: &mut CliContext<'_>,
     files: &Files,
@@ -80,6 +81,8 @@ pub(super) async fn logs(
     let colour = cli.terminal.stdout_colour && !options.no_color;
     let mut reader = LogReader::new(query, options.no_log_prefix, colour);
     reader.index = options.index;
+    // `is_short`: the user has left out `compose`. Only the long form prints everything to standard
+    // output, as Compose does.
     reader.merges_streams = !files.is_short;
     reader.print_all(cli, selection.view, &selection.services).await
 }
@@ -142,11 +145,13 @@ fn events(id: String, watch: Watch<OutputView>) -> BoxStream<'static, Event> {
 }
 
 impl LogReader {
+    /// A reader with no log open. Unless `no_prefix`, each line begins with its container's name.
     pub(super) fn new(query: LogsQuery, no_prefix: bool, colour: bool) -> Self {
         Self {
             query,
             index: None,
             merges_streams: false,
+            // Only the container with the given name gets no prefix, and none has an empty name.
             printer: Printer::of_logs((!no_prefix).then(String::new), colour),
             events: SelectAll::new(),
             sources: BTreeMap::new(),

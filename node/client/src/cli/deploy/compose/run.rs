@@ -76,12 +76,14 @@ impl RunOptions {
 
     /// Loads the service and its dependencies, with options such as `--volume` applied.
     fn load(&self, files: &Files) -> Result<Project, CliError> {
+        // `words` is the service's name, followed by the command.
         let input = Input { skips_dependencies: self.no_deps, ..files.input_for(&self.words[..1]) };
         let plain = load(&input)?;
         let Some(overrides) = self.override_document(&plain) else { return Ok(plain) };
 
         // The loader merges the overrides as a last YAML document on standard input.
         let mut input = Input { files: plain.files.clone(), ..input };
+        // If `stdin` has text, `-` is among the files already.
         if input.stdin.is_empty() {
             input.files.push(PathBuf::from("-"));
         }
@@ -90,14 +92,16 @@ impl RunOptions {
         Ok(Project { files: plain.files, ..load(&input)? })
     }
 
-    /// A compose document that gives the service the settings of the options, if there are any.
+    /// A compose document that applies `--volume`, `--label`, `--cap-add` and `--cap-drop` to the
+    /// service. `None`: none of these options is given.
     fn override_document(&self, project: &Project) -> Option<serde_json::Value> {
         let Self { volume, label, cap_add, cap_drop, .. } = self;
         if [volume, label, cap_add, cap_drop].iter().all(|values| values.is_empty()) {
             return None;
         }
 
-        // `--volume` may name a volume that the file does not declare.
+        // `--volume` may name a volume that the file does not declare. An explicit `name` keeps the
+        // project's prefix off that volume.
         let mut undeclared = serde_json::Map::new();
         for (source, _) in volume.iter().filter_map(|mount| mount.split_once(':')) {
             let is_path = source.starts_with(['.', '/', '~']);
@@ -109,16 +113,18 @@ impl RunOptions {
         Some(json!({"services": {self.service(): keys}, "volumes": undeclared}))
     }
 
-    /// The request for a one-off container of `service`, with the command and options of the line.
+    /// The request for a one-off container of `service`, as the command line describes it.
     fn request(&self, cli: &CliContext<'_>, service: String) -> Result<OneOffRequest, CliError> {
         let unclosed = || CliError::new(Exit::Usage, "--entrypoint has a quote that is not closed");
         let entrypoint = self.entrypoint.as_deref().map(longshore_compose::split_command);
         let attached = self.process.attachment(cli.terminal);
         let mut env = streams::with_values(cli, self.process.env.clone());
-        // A name without a value is one that this environment lacks.
+        // `with_values` has filled in each bare `NAME` that is set in this process. Drop the
+        // others.
         env.retain(|variable| variable.contains('='));
         Ok(OneOffRequest {
             service,
+            // The first word is the service's name.
             command: self.words[1..].to_vec(),
             entrypoint: entrypoint.map(|words| words.ok_or_else(unclosed)).transpose()?,
             env,
@@ -178,6 +184,7 @@ async fn prepare(
     let has_containers = deployed.iter().any(|service| service.name == *name && service.wanted > 0);
     // The service must be deployed as the model for the one-off container, but must not start.
     if !has_containers && let Some(service) = project.services.get_mut(name) {
+        // Sets its replicas to 0, in the loaded project only.
         remove_containers(service);
     }
 
@@ -186,7 +193,8 @@ async fn prepare(
     let change_of =
         |name: &String| changes.iter().find(|entry| entry.service == *name).map(|entry| entry.change);
 
-    // `compose run` never replaces the containers of its own service.
+    // `compose run` never replaces the containers of its own service, so `leave_alone` takes that
+    // service out of the deploy.
     let taken_out = if has_containers { leave_alone(&mut project, name) } else { None };
     if let Some(service) = taken_out
         && change_of(name) == Some(ServiceChange::Updated)
@@ -225,6 +233,7 @@ async fn remove_stand_in(
     stand_in: &str,
 ) -> Result<(), CliError> {
     for _ in 0..LOOKS_MAX {
+        // Pauses before it asks. "run" names the work in the hint of an error.
         let activity = follow::activity_again(cli, &project.name, "run").await?;
         let is_in_use = activity.runs.iter().any(|run| run.service == stand_in && run.result.is_none());
         if is_in_use {

@@ -117,10 +117,12 @@ pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptio
         on: options.on.clone(),
         take_over: options.take_over,
         no_point: options.no_point,
+        // All other options have the defaults of an empty command line.
         ..args_of(&[])?
     };
 
-    // Compose attaches by default, and `longshore up` only if an option needs that.
+    // `compose up` attaches by default. The short form `longshore up` (`is_short`) attaches only if
+    // an option needs that.
     let is_detached = options.detach || options.wait || files.is_dry_run;
     if !is_detached && (!files.is_short || options.attach.is_asked_for()) {
         return Box::pin(attached::up(cli, project, known, args, attachment)).await;
@@ -162,6 +164,7 @@ async fn up_detached(
     };
 
     let Err(error) = ended else { return Ok(()) };
+    // The short form `longshore up` (`is_short`) passes on every error, as `--wait` does.
     if options.wait || files.is_short || error.exit == Exit::Interrupted {
         return Err(error);
     }
