@@ -486,8 +486,8 @@ impl<'a> Capture<'a> {
         self.why_no_pause().await
     }
 
-    /// Estimates the pause from the changed files and the last round's rate. Returns an error for
-    /// the user if that exceeds the limit. `None`: the pause may be long enough.
+    /// Estimates how long it takes to read the changed files, at the last round's rate. If the
+    /// containers may not pause for so long, returns a message for the user. `None`: try the pause.
     async fn why_no_pause(&mut self) -> Result<Option<String>, Failure> {
         // No round was long enough to measure the rate.
         let Some(bytes_per_s) = self.bytes_per_s else { return Ok(None) };
@@ -497,8 +497,9 @@ impl<'a> Capture<'a> {
         // Some attempts get the usual tolerance at random, so that they can still succeed.
         let advice = self.pause_advice();
         let last_error = self.attempt.info.session.last_attempt.as_ref().and_then(|last| last.error.as_ref());
-        let was_too_short = last_error.is_some_and(|error| advice.is_given_in(error));
-        let is_strict = was_too_short && !Runtime::random_u64().is_multiple_of(ATTEMPTS_PER_CHANCE);
+        let has_exceeded_the_limit_before = last_error.is_some_and(|error| advice.is_given_in(error));
+        let is_strict =
+            has_exceeded_the_limit_before && !Runtime::random_u64().is_multiple_of(ATTEMPTS_PER_CHANCE);
         let tolerance = if is_strict { ESTIMATE_MAX_AFTER_A_FAILURE } else { ESTIMATE_MAX };
 
         let needed_s = bytes as f64 / bytes_per_s;

@@ -75,11 +75,11 @@ impl Points {
         point: &Point,
         now: LogTime,
     ) -> LogTime {
+        // This node notes a point's age when it first sees the point, and goes on with its own clock.
         let sighting = self.sightings.lock().get(&session.name).copied();
         let age_ms = match sighting {
-            // A point that is imported, has deleted data or has no data does not show the session's
-            // volumes as of the time at which it entered the log. So its age says nothing about how
-            // far log time lags.
+            // Only a point of the session's own, present volumes is as old as its log entry. The
+            // age of any other, such as an imported one, says nothing about log time.
             _ if !point.reason.is_own() => 0,
             Some(seen) if seen.point == point.id => {
                 seen.age_ms + seen.first_seen.elapsed().as_millis() as u64

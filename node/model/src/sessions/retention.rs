@@ -243,7 +243,7 @@ impl Session {
     }
 
     /// Pins a point as the last one with a volume's data, and records the reason: the volume's
-    /// `fate`.
+    /// `fate`. The pin ends when the volume is back. Fleets before release 0.26.0 pin nothing.
     pub(super) fn keep_last(
         &mut self,
         context: &Context<'_>,

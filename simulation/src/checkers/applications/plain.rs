@@ -214,10 +214,11 @@ impl Promise for Plain {
     const PROPERTY: Property = Property::Safety;
     const CHECKED: &'static str = "troubles have cost no more than they cost a plain container";
 
-    /// Notes an event. Returns whether it has judged a trouble, and an error for a broken promise.
+    /// Notes an event. A trouble is a period of faults. `Ok(true)`: one has ended, and its cost was
+    /// compared with that of a plain Docker container. `Err`: a promise is broken.
     fn event(&mut self, picture: &Picture, event: &AppEvent) -> Result<bool, String> {
         let now = picture.now;
-        // Only a project with a start time has a plain container to be compared with.
+        // The plain container is imagined, so its downtime follows from the project's start time.
         if picture.shapes().iter().all(|shape| shape.start_ms.is_none()) {
             return Ok(false);
         }

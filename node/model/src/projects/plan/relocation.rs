@@ -105,14 +105,14 @@ impl<'a> Planner<'a> {
     fn awaits_successor(&mut self, lineup: &Lineup<'a>, placed: &Placed<'a>, from: NodeId) -> bool {
         let is_predecessor_gone = !self.hosts.is_member(from) || self.has_failed_predecessor(placed, from);
 
-        // A lost host cannot tell where its container has listened, so the gate may require no
-        // port. A young successor that does not listen yet is therefore waited for too.
+        // The health gate requires the ports on which the old container listened, but a lost host
+        // cannot name those. So also wait for a young successor that does not listen yet.
         let service = lineup.service;
         let is_starting = |seen: &SeenContainer| {
             seen.running_ms.is_some_and(|ms| ms < usual_start_ms(service))
                 && seen.unserved_port(service).is_some()
         };
-        // This also asks the successor's host, even if the predecessor is gone.
+        // Before the early return, because `container_of` also has the planner ask that host.
         let may_listen_later = self.container_of(placed).is_some_and(is_starting);
 
         if is_predecessor_gone {

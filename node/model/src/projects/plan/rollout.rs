@@ -353,6 +353,7 @@ impl<'a> Planner<'a> {
         // A closed host takes no new service, but it updates those that it has.
         let old_hosts = lineup.old.iter().map(|old| old.copy.node);
         let closed = old_hosts.filter(|node| self.hosts.state(*node) == HostState::Closed);
+        // `able` is a `Result`. Its error, why no host is able, is handled below.
         let mut wanted_hosts = able.iter().flatten().copied().chain(closed);
         if let Some(node) = wanted_hosts.find(|node| !served.contains(node)) {
             let old = lineup.old.iter().find(|old| old.copy.node == node).copied();
