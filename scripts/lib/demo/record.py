@@ -29,6 +29,8 @@ PAUSE_MAX_S = 2.5
 FINAL_PAUSE_S = 8.0
 
 ESCAPE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+# The recording machine's name, and the demo's temporary folder.
+LOCAL_FOLDER = re.compile(r"\S+:/\S*longshore-demo-\w+")
 
 
 @dataclasses.dataclass
@@ -79,7 +81,7 @@ def shown_part(lines: list[Line]) -> list[Line]:
         pause_s += line.pause_before_s
         if re.fullmatch(r"\.+", line.text):
             continue
-        for row in textwrap.wrap(line.text, COLUMNS, subsequent_indent=" " * 6) or [""]:
+        for row in textwrap.wrap(LOCAL_FOLDER.sub("...", line.text), COLUMNS, subsequent_indent=" " * 6) or [""]:
             shown.append(Line(row, min(max(pause_s, PAUSE_MIN_S), PAUSE_MAX_S)))
             pause_s = 0.0
     return shown
