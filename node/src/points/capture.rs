@@ -605,7 +605,9 @@ impl<'a> Capture<'a> {
     /// project and its session from `before` the removal.
     async fn while_down(&mut self, before: &BeforeRemoval) -> Result<Moment, Failure> {
         self.project = Some(before.project.clone());
+        // The point also saves the namespaces of the fleet's cache that stand in for services.
         self.caches = namespaces_of(&before.project);
+        // One pass over the volumes, without pausing any container.
         self.while_running(1).await?;
 
         // Compose, or other projects, may use the volumes.

@@ -266,7 +266,8 @@ impl Project {
         }
 
         if around.level >= FormatLevel::V0_26 {
-            // Paths with `backup: false` do not tie the project to a host.
+            // An explicit `backup: false` frees the project from a path's host. A writable host
+            // path without the option is not backed up either, but still pins the project.
             self.unpin_disposable_paths();
             // Tells the existing runs which paths have `create_host_path: false`.
             self.share_required_paths(around.operations);

@@ -516,6 +516,7 @@ impl Project {
         let occasion = around.occasion;
         let new_run = || (self.name.clone(), spec, service.places.clone());
         let existing_run = None;
+        // A copy is one container of a run. A one-off gets a new run with a single copy.
         let copy = around.operations.add_copy(existing_run, new_run, occasion)?;
         if let Err(refusal) = around.operations.place_copy(copy, (node, why.to_owned()), occasion) {
             // The record does not name this run yet, so nothing else would ever release it.

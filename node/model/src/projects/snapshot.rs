@@ -127,7 +127,7 @@ impl Projects {
         project.began = now;
         project.changed = now;
         // The services of earlier deploys do not come back with the record, so no rollback can
-        // return to them. A deploy without `archives` (its files and build contexts) says so.
+        // return to them. `can_return_to` refuses them once no deploy has `archives`.
         for entry in &mut project.daily.deploys {
             entry.archives = None;
         }

@@ -122,16 +122,16 @@ impl Stored {
         let Archived { generation, values } = self.archived(number, operations).ok()?;
         let Generation { home, runs, volumes } = generation;
         let session = Session { home, volumes, ..self.session.clone() };
-        let mut kept = Vec::new();
-        // A run needs a node, and a generation without volumes has none.
+        let mut stand_in_runs = Vec::new();
+        // A run needs a node, and a generation without volumes has no home node.
         if let Some(home) = home {
             for (position, plan) in (0..).zip(runs) {
-                kept.push(unkept_run(&session, plan, home, position));
+                stand_in_runs.push(unkept_run(&session, plan, home, position));
             }
         }
         // A generation without a state of its own shares the present one.
         let values = values.unwrap_or_else(|| self.values.clone());
-        Some(SessionInfo { session, runs: kept, values, now })
+        Some(SessionInfo { session, runs: stand_in_runs, values, now })
     }
 
     /// Lists the `old` generation (the volumes in use until this switch) as retained for an undo.

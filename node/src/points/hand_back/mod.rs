@@ -204,6 +204,7 @@ impl Points {
         let mut slots: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
         let mut originals = Vec::new();
         for parcel in &plan.parcels {
+            // `given` is the user's name for the item, and `on_engine` its present name on `node`.
             let DataItem { node, given, on_engine, kind, .. } = &parcel.item;
             match kind {
                 DataKind::Folder(written) => {
@@ -211,7 +212,7 @@ impl Points {
                     let path =
                         path.ok_or_else(|| Failure::lasting(format!("{written} has no absolute path")))?;
                     // A folder from another node had a temporary copy, which the client has
-                    // fetched. Remove it, since the next call needs its name.
+                    // fetched. Remove it, since `use_in_place` below needs that name to be free.
                     if *node != me {
                         host.remove(&parcel.temporary).await?;
                     }

@@ -224,12 +224,12 @@ impl Points {
         }
     }
 
-    /// Fails if a volume that gets other files belongs to somebody else.
+    /// Fails if the hand-back would copy into a volume that another project or container uses.
     async fn check_destinations(&self, project: &Project, parcels: &[Parcel]) -> Result<(), Failure> {
         let mut others = self.router.projects().await?;
         others.retain(|other| other.project.name != project.name);
-        for Parcel { destination, .. } in parcels.iter().filter(|parcel| parcel.is_due && !parcel.is_folder())
-        {
+        let volumes_to_copy = parcels.iter().filter(|parcel| parcel.is_due && !parcel.is_folder());
+        for Parcel { destination, .. } in volumes_to_copy {
             // A project's `data` tells, by this key, which node has each of its volumes.
             let pin = Pin::of_volume(destination);
             if let Some(other) =

@@ -476,12 +476,13 @@ impl NodeApi {
     fn unrecorded_data(&self, project: &Project) -> Vec<DataPlace> {
         let mut all = BTreeSet::new();
         for service in project.last_services() {
-            all.extend(project.local_data(&service));
+            let per_container_or_host = project.local_data(&service);
+            all.extend(per_container_or_host);
             all.extend(service.setup().loose_volumes.iter().map(|volume| format!("the volume {volume}")));
         }
-        let place = |data: String| {
+        let place = |description: String| {
             let mut place = DataPlace::default();
-            place.data = data.trim_start_matches("the ").to_owned();
+            place.data = description.trim_start_matches("the ").to_owned();
             place.kept_because = Some("it belongs to no single host".to_owned());
             place
         };

@@ -405,18 +405,20 @@ impl<'a> DeployDraft<'a> {
         Some(format!("{service} gets a newer image, {consequence}"))
     }
 
-    /// Adds the services that the request leaves alone, and sorts all by their dependencies.
+    /// Adds the deployed services that the request omits, unless `--prune` removes them. Sorts all
+    /// services by their dependencies.
     fn merge(&mut self) -> Result<(), ApiError> {
         let mut services = std::mem::take(&mut self.services);
         let requested_count = services.len();
         self.omitted = compose::keep_omitted(&mut services, self.request, self.known);
 
-        // `keep_omitted` has appended the services of the last deploy that the request does not
-        // name.
+        // `keep_omitted` has appended the omitted services that stay.
         let (requested, kept) = services.split_at_mut(requested_count);
         // A kept service gets the new files of the folders that it shares with a requested one.
         share_sources(requested, kept);
-        // Drop the CPU architectures that an earlier deploy has required. `connect` sets them anew.
+        // A CPU architecture that an earlier deploy has derived from a pushed image would pass for
+        // the user's constraint. Services that stay on the project's host lose that architecture
+        // here, and `connect` derives it anew.
         self.api.release_platforms(kept);
 
         self.deployment.services = changes::in_dependency_order(services).map_err(invalid)?;

@@ -107,7 +107,8 @@ impl NodeApi {
         Ok(deployer)
     }
 
-    /// Waits until all nodes run a release that knows the features of the request.
+    /// Refuses the deploy if a node's release does not know a feature of the request. It waits only
+    /// briefly, if all nodes know the feature and the fleet has yet to raise its format level.
     async fn until_features_are_known(
         &self,
         request: &DeployRequest,
@@ -134,6 +135,7 @@ impl NodeApi {
         let saves_host_path = request.folders.iter().any(is_host_path);
         if saves_host_path || request.services.iter().any(|service| service.point.is_some()) {
             self.require_format(FormatLevel::V0_21).await?;
+            // A Raft read barrier. `prepare_deploy` has another one, which every deploy passes.
             self.linearize().await?;
         }
         Ok(())

@@ -166,7 +166,8 @@ impl NodeApi {
                 entries.extend(state.projects().all().map(|project| state.catalog_entry(&project.name)))
             });
         }
-        // Of two entries for one project, the newer comes last and stays in the map.
+        // `age` is the age of the group when the entry was made, so a newer entry has a greater
+        // one. Of two entries for one project, the newer comes last and stays in the map.
         entries.sort_by_key(|entry| entry.age);
         let infos = entries.into_iter().filter_map(info_of).map(|info| (info.project.name.to_string(), info));
         infos.collect()

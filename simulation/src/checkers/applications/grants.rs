@@ -144,9 +144,10 @@ fn follow_troubles(picture: &Picture) {
 /// Whether a host that was declared off has had the time to learn that, and to act on it.
 fn has_caught_up(picture: &Picture, exemption: &Exemption) -> bool {
     let host = exemption.host;
+    // The host is back if it was sound during all of the last `CATCH_UP_MS`.
     let is_back =
         exemption.from + CATCH_UP_MS < picture.now && picture.held(host, picture.last(CATCH_UP_MS), is_sound);
-    // A new node on the host does not own the containers of the lost one.
+    // A lost host can be sound again with a new node, which does not own the old node's containers.
     let has_orphan = picture.condition(host).is_lost
         && picture
             .running

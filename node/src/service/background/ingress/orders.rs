@@ -127,6 +127,7 @@ impl<'a> Attempt<'a> {
             Action::Forget => self.step(IssuanceStep::Forget).await,
             Action::WatchDns => return self.watch_dns().await,
             Action::AskForWindow => {
+                // The window is the period in which the authority wants the certificate renewed.
                 let asked_pause = self.follow_window().await.unwrap_or(WINDOW_PAUSE_MAX);
                 return asked_pause.clamp(WINDOW_PAUSE_MIN, WINDOW_PAUSE_MAX);
             }
