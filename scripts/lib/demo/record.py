@@ -31,6 +31,8 @@ FINAL_PAUSE_S = 8.0
 ESCAPE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 # The recording machine's name, and the demo's temporary folder.
 LOCAL_FOLDER = re.compile(r"\S+:/\S*longshore-demo-\w+")
+# An image in the demo's own registry.
+LOCAL_IMAGE = re.compile(r"[\d.]+:\d+/library/(\S+)")
 
 
 @dataclasses.dataclass
@@ -70,6 +72,12 @@ def run_demo() -> list[Line]:
     return lines
 
 
+def without_local_names(text: str) -> str:
+    """Shortens what depends on the recording machine. The columns of tables keep their places."""
+    text = LOCAL_IMAGE.sub(lambda image: image[1].ljust(len(image[0])), text)
+    return LOCAL_FOLDER.sub("...", text)
+
+
 def shown_part(lines: list[Line]) -> list[Line]:
     """The steps about the application, wrapped to the picture's width, and without the dots of waits."""
     first = next(at for at, line in enumerate(lines) if FIRST_STEP in line.text)
@@ -81,7 +89,7 @@ def shown_part(lines: list[Line]) -> list[Line]:
         pause_s += line.pause_before_s
         if re.fullmatch(r"\.+", line.text):
             continue
-        for row in textwrap.wrap(LOCAL_FOLDER.sub("...", line.text), COLUMNS, subsequent_indent=" " * 6) or [""]:
+        for row in textwrap.wrap(without_local_names(line.text), COLUMNS, subsequent_indent=" " * 6) or [""]:
             shown.append(Line(row, min(max(pause_s, PAUSE_MIN_S), PAUSE_MAX_S)))
             pause_s = 0.0
     return shown
