@@ -274,7 +274,7 @@ impl Points {
             return Some(Finding::warning(what, examined.command("project inspect")));
         };
         slow_clones(examined, session, newest)
-            .or_else(|| self.too_few_holders(examined, newest))
+            .or_else(|| self.too_few_holders(newest))
             .or_else(|| self.hindered_failover(examined, session))
     }
 
@@ -291,19 +291,19 @@ impl Points {
     }
 
     /// Reports that fewer than two nodes with a complete copy of the newest point respond.
-    fn too_few_holders(&self, examined: &Examined<'_>, newest: &Point) -> Option<Finding> {
+    fn too_few_holders(&self, newest: &Point) -> Option<Finding> {
         let responding = Vec::from_iter(newest.complete().filter(|node| self.responds(*node)));
         match responding[..] {
             [] => {
                 Some(Finding::failure("no holder of the newest recovery point responds", "longshore node ls"))
             }
-            [holder] => Some(self.single_holder(examined, newest, holder)),
+            [holder] => Some(self.single_holder(newest, holder)),
             _ => None,
         }
     }
 
     /// The warning that only `holder` responds, of the nodes that have the newest point.
-    fn single_holder(&self, examined: &Examined<'_>, newest: &Point, holder: NodeId) -> Finding {
+    fn single_holder(&self, newest: &Point, holder: NodeId) -> Finding {
         let other_members = self.core.group.with_state(|state| {
             Vec::from_iter(state.membership.members().map(|member| member.id).filter(|node| *node != holder))
         });
@@ -321,10 +321,6 @@ impl Points {
             ),
             [other] if !self.responds(other) => {
                 format!("{only}; {} gets a copy when it is back", self.name(other))
-            }
-            // Such as a point from before the fleet grew. The next point gets two holders.
-            _ if newest.complete().count() == 1 && other_members.iter().any(|node| self.responds(*node)) => {
-                return Finding::warning(only, examined.command("point create"));
             }
             _ => only,
         };
