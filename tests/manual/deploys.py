@@ -61,6 +61,10 @@ def check_data_outlives_down(reader):
     reader.enter("longshore up && longshore exec web grep hello /usr/share/nginx/html/index.html")
 
 
+def check_readme(reader):
+    reader.follow("README.md#install", left_out=["apt install", "longshore init", "longshore join"])
+
+
 def check_incident(reader):
     def lose_cedar():
         shop.until_lost(reader, "cedar")

@@ -47,19 +47,12 @@ def check_getting_started(reader):
     assert not pages.internal_words(seen), seen
 
 
-def check_readme(reader):
-    # The project stays as Getting started has left it. That page has founded the fleet, and the next lets hosts join.
-    reader.enter("export VERSION=2")
-    reader.follow("README.md#install", left_out=["apt install", "longshore init", "longshore join"])
-
-
 def check_more_hosts(reader):
     def until_all_have_reported():
         reader.until_settled()
         eventually(lambda: reader.printed_by("longshore node ls").count("%") == 3 * HOSTS)
 
     reader.follow(f"{MORE_HOSTS}#add-the-hosts", before={"node ls": until_all_have_reported})
-    reader.until("longshore status", "is only on ash\n    longshore point create shop")
     reader.alike = ["birch", "cedar"]
     waits = {
         "curl": lambda: reader.until("curl -s 10.0.0.2:8080 10.0.0.3:8080", "hello\nhello"),

@@ -14,7 +14,7 @@ NUMBER = r"\d+(?:\.\d+)?"
 # What differs from run to run, and the word that stands for it in a comparison.
 VARYING = {
     r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?Z?)?|\b\d\d:\d\d(?::\d\d)?\b|\b\d{8}[-T]\d{6}Z?\b": "TIME",
-    r"\b(?:pt|job|op)(?:-\d+)+\b": "ID",
+    r"\b(?:pt|job|op|e)(?:-\d+)+\b": "ID",
     r"(?<=the token )[a-z2-7]{8}\b": "ID",
     r"\b\d+\.\d+\.\d+\+\w+\b": "ENGINE",
     r"\b[a-z]?\d+(?:-\d+){2,}\b|\b(?=[a-f]*\d)[0-9a-f]{8,}(?:-[0-9a-f]{4,})*\b": "ID",

@@ -92,6 +92,9 @@ class ComparisonTest(unittest.TestCase):
         shown = "3-171-4211-0   a1203997f9   2027-01-04 22:55   13s ago   4 KiB   5%"
         self.assertTrue(pages.matches([shown], ["5-20-17-0 00ab17c2e4 2028-11-30 01:02 1m 2s ago 1.5 MiB 96%"]))
 
+    def test_ids_of_audit_events_may_differ(self) -> None:
+        self.assertTrue(pages.matches(["e-6-2 ci pulled"], ["e-3-14 ci pulled"]))
+
     def test_words_counts_and_addresses_may_not(self) -> None:
         for other in ("web 0/1 ash 10.0.0.1", "web 1/1 birch 10.0.0.1", "web 1/1 ash 10.0.0.2", "web 1/1 ash 10.0.0.1 more"):
             self.assertFalse(pages.matches(["web 1/1 ash 10.0.0.1"], [other]), other)
