@@ -62,6 +62,7 @@ def check_data_outlives_down(reader):
 
 
 def check_readme(reader):
+    reader.awaited_log = "\n"
     reader.follow("README.md#install", left_out=["apt install", "longshore init", "longshore join"])
 
 
