@@ -265,6 +265,8 @@ def check_interrupted_command_is_repeated(hosts):
     shell(
         hosts, "broken", adding("b", places) + "; for at in folder named; do busybox head -c 300m /dev/zero >/data/$at/film; done"
     )
+    # A fast machine copies the film between two lines of progress.
+    shell(hosts, "broken", "cd /data/named && busybox seq 20000 | busybox xargs busybox touch")
     for doing, ends_the_node in [("copying volume", True), ("copying folder", False)]:
         with subprocess.Popen(
             command_in(hosts, "hand-back"), cwd=folder, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
