@@ -63,7 +63,8 @@ def check_more_hosts(reader):
 
 
 def check_before_production(reader):
-    reader.alike = ["ash", "birch"]
+    # The fleet may test a backup on any host, also on the project's own.
+    reader.alike = ["ash", "birch", "cedar"]
     # Beside the registry, where all hosts reach it.
     with http.server.ThreadingHTTPServer((reader.machines.engines.registry.split(":")[0], 0), Webhook) as webhook:
         threading.Thread(target=webhook.serve_forever, daemon=True).start()
@@ -84,4 +85,5 @@ def check_project_survives_a_reboot_and_a_power_cut(reader):
         reader.until("longshore ls", "moves, loses")
         reader.until("longshore status >/dev/null && echo protected", "protected")
 
+    reader.alike = ["ash", "birch"]
     reader.follow(FAILOVER, before={"# cedar is off": reboot_and_lose_cedar})
