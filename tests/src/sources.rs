@@ -141,6 +141,8 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("mutant", &[]),
     ("storage", &["mutant"]),
     ("volumes", &[]),
+    ("mirror", &["mutant"]),
+    ("mirror-server", &["mirror"]),
     ("core", &["mutant"]),
     ("outgoing", &["core"]),
     ("offsite", &["mutant", "volumes", "core", "outgoing"]),
@@ -161,6 +163,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "mutant",
             "storage",
             "volumes",
+            "mirror-server",
             "core",
             "outgoing",
             "offsite",
@@ -179,8 +182,8 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     (
         "simulation",
         &[
-            "mutant", "storage", "volumes", "core", "offsite", "raft", "model", "api", "client", "redis",
-            "node",
+            "mutant", "storage", "volumes", "mirror", "core", "offsite", "raft", "model", "api", "client",
+            "redis", "node",
         ],
     ),
     ("tests", &["mutant", "storage", "core", "raft", "model", "client", "node", "simulation"]),

@@ -34,6 +34,7 @@ mod active {
     thread_local! {
         /// Per thread: a simulated run is one thread, so parallel runs do not affect each other.
         static ACTIVE: Cell<Option<&'static str>> = const { Cell::new(None) };
+        static HELD_BACK: Cell<Option<(u64, Vec<u8>)>> = const { Cell::new(None) };
     }
 
     /// Selects the mutant of this thread; `None` selects none.
@@ -45,7 +46,22 @@ mod active {
     pub fn is_active(name: &str) -> bool {
         ACTIVE.get() == Some(name)
     }
+
+    /// For a mutant that splits one step into two. The first call with a key keeps the bytes and
+    /// returns true. The second one puts them back, although they may be outdated by then.
+    pub fn hold_back(key: u64, bytes: &mut [u8]) -> bool {
+        match HELD_BACK.take() {
+            Some((held_key, held)) if held_key == key => {
+                bytes.copy_from_slice(&held);
+                false
+            }
+            _ => {
+                HELD_BACK.set(Some((key, bytes.to_vec())));
+                true
+            }
+        }
+    }
 }
 
 #[cfg(feature = "mutants")]
-pub use active::{is_active, select};
+pub use active::{hold_back, is_active, select};

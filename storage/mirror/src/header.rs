@@ -1,0 +1,183 @@
+//! What a copy stores about itself: its header, and the stamp at the end of its image.
+//! `storage/FORMAT.md` describes the bytes.
+
+use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::disk::BLOCK_BYTES;
+use crate::record::{CopyId, Record, Role};
+
+/// The header is stored twice, so that neither a torn write nor a flipped bit loses it.
+pub const HEADER_FILE_BYTES: u64 = 2 * BLOCK_BYTES as u64;
+pub(crate) const FORMAT_VERSION: u32 = 1;
+
+const HEADER_MAGIC: &[u8; 8] = b"LSMIRHDR";
+const STAMP_MAGIC: &[u8; 8] = b"LSMIRSTP";
+/// A header or a stamp fills one sector, which a disk writes whole or not at all.
+const SECTOR_BYTES: usize = 512;
+/// The magic and the version.
+const PREFIX_BYTES: usize = 12;
+const CHECKED_BYTES: usize = SECTOR_BYTES - 4;
+
+/// Numbers a state of the image. A later state has a greater one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) struct Checkpoint {
+    pub(crate) term: u64,
+    pub(crate) number: u64,
+}
+
+/// What an image holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Contents {
+    /// The first home before it has a file system. No other image may be formatted.
+    Blank,
+    /// A mix of several states, which a catch-up has left. It is never mounted.
+    Incomplete,
+    /// What a power cut of the home could have left at some time.
+    Whole,
+}
+
+/// Why a copy is neither mounted nor promoted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum Doubt {
+    #[error("its disk has failed a write or a sync")]
+    Failed,
+    #[error("its files were deleted or replaced")]
+    Deleted,
+    #[error("its image was cut short, or belongs to another copy")]
+    Foreign,
+    #[error("it was set back to an earlier state")]
+    SetBack,
+    #[error("its image is mounted by hand")]
+    InUse,
+    #[error("its image was mounted or repaired by hand")]
+    MountedByHand,
+    /// Two copies cannot tell which one is right, so the mirror is not overwritten.
+    #[error("it differs from the other copy near byte {offset}")]
+    Differs { offset: u64 },
+}
+
+/// A state that both copies had on their disks when the home ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct CleanMark {
+    pub(crate) mirror: CopyId,
+    pub(crate) checkpoint: Checkpoint,
+}
+
+/// All that a copy must remember through a power cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Header {
+    pub(crate) copy: CopyId,
+    /// The latest one that this copy has seen.
+    pub(crate) record: Record,
+    /// Bytes of the image without its stamp.
+    pub(crate) size: u64,
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) contents: Contents,
+    pub(crate) doubt: Option<Doubt>,
+    /// The home has pledged in the version of `record`.
+    pub(crate) has_pledged: bool,
+    /// The mirror accepts no stream in the version of `record`.
+    pub(crate) is_sealed: bool,
+    /// It was replaced as the home while it had no pledge, so it may have answered flushes alone.
+    pub(crate) has_own_writes: bool,
+    pub(crate) clean_mark: Option<CleanMark>,
+    /// ext4's count of mounts is one of these, unless somebody else has used the image. They differ
+    /// while a write of the superblock is not synced.
+    pub(crate) mount_counts: [u16; 2],
+    /// A whole mirror has all flushes that the home has answered until this time of its wall clock.
+    pub(crate) whole_until_ms: u64,
+    /// When the home last compared all of the image with its mirror.
+    pub(crate) compared_ms: u64,
+}
+
+/// Ties an image file to its header.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Stamp {
+    pub(crate) copy: CopyId,
+    /// That of the header's record.
+    pub(crate) version: u64,
+    pub(crate) checkpoint: Checkpoint,
+}
+
+/// Why a block is no header or stamp.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unreadable {
+    Damaged,
+    Version(u32),
+}
+
+impl Header {
+    pub(crate) fn new(copy: CopyId, record: Record, size: u64) -> Self {
+        let is_first_home = record.role_of(copy) == Role::Home && record.term == 1;
+        Self {
+            copy,
+            record,
+            size,
+            checkpoint: Checkpoint::default(),
+            contents: if is_first_home { Contents::Blank } else { Contents::Incomplete },
+            doubt: None,
+            has_pledged: false,
+            is_sealed: false,
+            has_own_writes: false,
+            clean_mark: None,
+            mount_counts: [0; 2],
+            whole_until_ms: 0,
+            compared_ms: 0,
+        }
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        self.record.role_of(self.copy)
+    }
+
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp { copy: self.copy, version: self.record.version, checkpoint: self.checkpoint }
+    }
+
+    pub(crate) fn encode_into(&self, block: &mut [u8]) {
+        encode(HEADER_MAGIC, self, block);
+    }
+
+    pub(crate) fn decode_from(block: &[u8]) -> Result<Self, Unreadable> {
+        decode(HEADER_MAGIC, block)
+    }
+}
+
+impl Stamp {
+    pub(crate) fn encode_into(&self, block: &mut [u8]) {
+        encode(STAMP_MAGIC, self, block);
+    }
+
+    pub(crate) fn decode_from(block: &[u8]) -> Result<Self, Unreadable> {
+        decode(STAMP_MAGIC, block)
+    }
+}
+
+fn encode(magic: &[u8; 8], value: &impl Encode, block: &mut [u8]) {
+    assert_eq!(block.len(), BLOCK_BYTES);
+    block.fill(0);
+    block[..8].copy_from_slice(magic);
+    block[8..PREFIX_BYTES].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+    bincode::encode_into_slice(value, &mut block[PREFIX_BYTES..CHECKED_BYTES], bincode::config::standard())
+        .expect("the fields have fixed sizes, and fit into a sector");
+    let checksum = crc32c::crc32c(&block[..CHECKED_BYTES]);
+    block[CHECKED_BYTES..SECTOR_BYTES].copy_from_slice(&checksum.to_le_bytes());
+}
+
+fn decode<T: Decode<()>>(magic: &[u8; 8], block: &[u8]) -> Result<T, Unreadable> {
+    assert_eq!(block.len(), BLOCK_BYTES);
+    let checksum = crc32c::crc32c(&block[..CHECKED_BYTES]);
+    if !block.starts_with(magic) || block[CHECKED_BYTES..SECTOR_BYTES] != checksum.to_le_bytes() {
+        return Err(Unreadable::Damaged);
+    }
+    let version = u32::from_le_bytes([block[8], block[9], block[10], block[11]]);
+    if version != FORMAT_VERSION {
+        return Err(Unreadable::Version(version));
+    }
+    let decoded =
+        bincode::decode_from_slice(&block[PREFIX_BYTES..CHECKED_BYTES], bincode::config::standard());
+    decoded.map(|(value, _)| value).map_err(|_| Unreadable::Damaged)
+}
