@@ -157,5 +157,10 @@ fn main() -> ExitCode {
     if std::env::args_os().next().is_some_and(|name| name == lua::PROCESS_NAME) {
         return lua::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
+    // These processes stay small and need none of the command line's set-up.
+    if std::env::args_os().nth(1).is_some_and(|word| word == longshore_mirror_server::COMMAND) {
+        tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
+        return longshore_mirror_server::main();
+    }
     main_with(&Server)
 }

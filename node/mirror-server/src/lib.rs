@@ -1,1 +1,34 @@
-//! Server.
+//! The processes that serve one copy of a mirrored image. `docs/design/mirror.md` explains them.
+//!
+//! ```text
+//! container > ext4 > loop device > one FUSE file > server > image file
+//!                                                    > Unix socket > the mirror's server > image file
+//! ```
+//!
+//! | Process | Job | Must never |
+//! |---|---|---|
+//! | keeper | holds `/dev/fuse` and the shared memory, and starts the others | touch the file system |
+//! | server | answers the kernel's requests, and runs the protocol of `longshore-mirror` | touch the file system, or write a log |
+//! | mounter | formats, mounts, syncs, grows and unmounts ext4 | hold `/dev/fuse` |
+//!
+//! So a process that waits for the file system is never one that the file system waits for. When
+//! keeper and server are gone, the kernel fails all requests, and nothing hangs.
+
+#![expect(clippy::disallowed_methods, reason = "these processes run outside the simulated world only")]
+
+mod command;
+mod control;
+mod error;
+mod ext4;
+mod files;
+mod folder;
+mod fuse;
+mod keeper;
+mod kernel;
+mod mounter;
+mod notes;
+mod server;
+mod shared;
+mod space;
+
+pub use command::{COMMAND, main};

@@ -1,0 +1,116 @@
+//! The protocol of a copy's control socket. A caller sends one line of JSON with an [`Order`], and
+//! gets one with an [`Answer`]. Repeating an order is harmless.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use longshore_mirror::{Record, Status};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Context, Error, Result};
+use crate::folder::{CONTROL_SOCKET, SocketFolder};
+
+/// Most bytes of an order or an answer.
+pub(crate) const LINE_BYTES_MAX: usize = 8 << 10;
+/// The pause before an order is repeated for a server that has restarted.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// What a caller asks of the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Order {
+    Look,
+    /// Gives the copy a committed record.
+    Observe(Record),
+    /// Mounts the image as soon as the copy may. A keeper mounts once in its life.
+    Mount,
+    /// Prepares the mirror for its promotion.
+    Seal {
+        version: u64,
+    },
+    /// Accepts a doubted copy as it is.
+    Trust,
+    DiscardOwnWrites,
+    /// Compares the copies now.
+    Check,
+    Grow {
+        size: u64,
+    },
+    /// The mounter has made the file system.
+    NoteFormatted,
+    /// Replaces the server by the program that is installed now. The mount stays.
+    Restart,
+    /// Unmounts, and ends all processes.
+    Stop,
+}
+
+/// What has become of the file system.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "state")]
+pub(crate) enum Mount {
+    #[default]
+    Unmounted,
+    Mounting,
+    /// `cannot_grow`: why it is smaller than it should be.
+    Mounted {
+        cannot_grow: Option<String>,
+    },
+    /// Containers that use it must stop. A new keeper can mount it again.
+    Failed {
+        why: String,
+    },
+}
+
+/// The state of a copy and of its processes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// The release of the server.
+    pub(crate) release: String,
+    pub(crate) process: u32,
+    pub(crate) status: Status,
+    pub(crate) mount: Mount,
+    pub(crate) wants_mount: bool,
+    pub(crate) wants_stop: bool,
+    /// How many flushes the kernel has sent.
+    pub(crate) flushes: u64,
+    /// The kernel does not make the server wait for writeback. That needs `CAP_SYS_RESOURCE`.
+    pub(crate) is_io_flusher: bool,
+    pub(crate) is_memory_locked: bool,
+}
+
+/// The server's answer to an order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    /// Why the order was not carried out.
+    pub(crate) refusal: Option<String>,
+    pub(crate) report: Report,
+}
+
+/// Gives an order to the server of a folder, and waits through its restarts. Only the keeper's own
+/// children may call this: they end with the keeper, and so cannot wait forever.
+pub(crate) fn call(folder: &Path, order: Order) -> Result<Report> {
+    let sockets = SocketFolder::open(folder).cannot(format_args!("open {}", folder.display()))?;
+    loop {
+        match exchange(&sockets, order) {
+            Ok(Answer { refusal: None, report }) => return Ok(report),
+            Ok(Answer { refusal: Some(why), .. }) => return Err(Error::new(why)),
+            Err(_) => std::thread::sleep(RETRY_PAUSE),
+        }
+    }
+}
+
+fn exchange(sockets: &SocketFolder, order: Order) -> io::Result<Answer> {
+    let mut stream = sockets.connect(CONTROL_SOCKET)?;
+    stream.set_nonblocking(false)?;
+    stream.write_all(&line_of(&order))?;
+    let mut line = String::new();
+    BufReader::new(stream.take(LINE_BYTES_MAX as u64)).read_line(&mut line)?;
+    Ok(serde_json::from_str(&line)?)
+}
+
+pub(crate) fn line_of(message: &impl Serialize) -> Vec<u8> {
+    let mut line = serde_json::to_vec(message).expect("the messages have no maps");
+    line.push(b'\n');
+    line
+}

@@ -1,0 +1,164 @@
+//! The loop device on the FUSE file, and the ext4 file system on that device. All calls may wait
+//! for the server.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use longshore_mirror::BLOCK_BYTES;
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, UnmountFlags};
+
+use crate::error::{Context, Error, Result};
+use crate::kernel;
+use crate::space::Usage;
+
+/// The list is fixed, so that the oldest host can mount what the newest one has made.
+const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,\
+                        sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
+/// A new image is all zeros, so nothing needs to be wiped, and the mirror gets only what is used.
+const FORMAT_OPTIONS: &str = "nodiscard,lazy_itable_init=1,lazy_journal_init=1";
+const MOUNT_OPTIONS: &std::ffi::CStr = c"errors=remount-ro,noinit_itable";
+/// A service may have a short `PATH`.
+const PROGRAM_FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
+/// Another program can take a free loop device first.
+const LOOP_ATTEMPTS: u32 = 64;
+/// Where the superblock has the two halves of its count of blocks.
+const BLOCK_COUNT_OFFSETS: [u64; 2] = [1024 + 0x4, 1024 + 0x150];
+
+/// A loop device with the image as the server shows it.
+#[derive(Debug)]
+pub(crate) struct LoopDevice {
+    name: String,
+    device: File,
+    backing: File,
+}
+
+impl LoopDevice {
+    pub(crate) fn attach(fuse_file: &Path) -> Result<Self> {
+        let mut options = File::options();
+        options.read(true).write(true);
+        let control = options
+            .open("/dev/loop-control")
+            .cannot("open /dev/loop-control")
+            .map_err(|error| error.hint("mirrored volumes need loop devices: run `modprobe loop`"))?;
+        let direct = OFlags::DIRECT.bits().cast_signed();
+        let backing = options.clone().custom_flags(direct).open(fuse_file).cannot("open the FUSE file")?;
+        // The loop device takes the size that the kernel has cached, which is 0 before a `stat`.
+        backing.metadata().cannot("read the size of the image")?;
+
+        for _ in 0..LOOP_ATTEMPTS {
+            let name = format!("loop{}", kernel::free_loop_device(&control).cannot("find a loop device")?);
+            let device = options.open(format!("/dev/{name}")).cannot(format_args!("open /dev/{name}"))?;
+            match kernel::configure_loop_device(&device, &backing) {
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::BUSY) => {}
+                configured => {
+                    configured.cannot("set up a loop device, which needs Linux 5.8")?;
+                    return Ok(Self { name, device, backing });
+                }
+            }
+        }
+        Err(Error::new("cannot set up a loop device: other programs take each free one"))
+    }
+
+    fn path(&self) -> PathBuf {
+        Path::new("/dev").join(&self.name)
+    }
+
+    pub(crate) fn flush(&self) -> Result<()> {
+        self.device.sync_all().cannot("flush the loop device")
+    }
+
+    /// The size of the image, which the device gets with [`Self::resize`].
+    pub(crate) fn image_size(&self) -> Result<u64> {
+        Ok(self.backing.metadata().cannot("read the size of the image")?.len())
+    }
+
+    pub(crate) fn resize(&self) -> Result<()> {
+        self.image_size()?;
+        kernel::resize_loop_device(&self.device).cannot("resize the loop device")
+    }
+
+    pub(crate) fn format(&self) -> Result<()> {
+        let shape = ["-b", "4096", "-I", "256", "-i", "8192", "-m", "0", "-J", "size=64"];
+        self.run("mkfs.ext4", &[&["-q", "-F", "-O", FEATURES, "-E", FORMAT_OPTIONS], &shape[..]].concat())
+    }
+
+    /// Grows a file system that is not mounted, and whose journal is empty.
+    pub(crate) fn grow_unmounted(&self) -> Result<()> {
+        self.run("resize2fs", &["-f"])
+    }
+
+    fn run(&self, program: &str, arguments: &[&str]) -> Result<()> {
+        let mut command = Command::new(program);
+        command.env("PATH", PROGRAM_FOLDERS).args(arguments).arg(self.path()).stdin(Stdio::null());
+        let ended = command.output().cannot(format_args!("run {program}"));
+        let output = ended.map_err(|error| error.hint("install the package e2fsprogs"))?;
+        if !output.status.success() {
+            let why = String::from_utf8_lossy(&output.stderr);
+            return Err(Error::new(format!("{program} has failed: {:.1000}", why.trim())));
+        }
+        self.flush()
+    }
+
+    pub(crate) fn mount(&self, mount_point: &Path) -> Result<Ext4> {
+        let mounted =
+            rustix::mount::mount(self.path(), mount_point, "ext4", MountFlags::empty(), MOUNT_OPTIONS);
+        mounted
+            .cannot("mount the image")
+            .map_err(|error| error.hint("nothing was formatted or repaired; `dmesg` may have the cause"))?;
+        let root = File::open(mount_point).cannot("open the file system")?;
+        Ok(Ext4 { root, mount_point: mount_point.to_owned() })
+    }
+
+    /// The size of the file system, which can be less than that of the device.
+    fn file_system_size(&self) -> io::Result<u64> {
+        let mut blocks = [0; 8];
+        for (half, offset) in blocks.chunks_mut(4).zip(BLOCK_COUNT_OFFSETS) {
+            self.device.read_exact_at(half, offset)?;
+        }
+        Ok(u64::from_le_bytes(blocks) * BLOCK_BYTES as u64)
+    }
+
+    /// How many errors the mounted file system has had in its life.
+    pub(crate) fn error_count(&self) -> u64 {
+        let text = fs::read_to_string(format!("/sys/fs/ext4/{}/errors_count", self.name)).unwrap_or_default();
+        text.trim().parse().unwrap_or(0)
+    }
+}
+
+/// A mounted file system.
+#[derive(Debug)]
+pub(crate) struct Ext4 {
+    root: File,
+    mount_point: PathBuf,
+}
+
+impl Ext4 {
+    pub(crate) fn sync(&self) -> Result<()> {
+        rustix::fs::syncfs(&self.root).cannot("sync the file system")
+    }
+
+    pub(crate) fn usage(&self, device: &LoopDevice) -> Result<Usage> {
+        let found = rustix::fs::fstatvfs(&self.root).cannot("read the free space")?;
+        Ok(Usage {
+            size: device.file_system_size().cannot("read the superblock")?,
+            free_bytes: found.f_bavail * found.f_frsize,
+            inodes: found.f_files,
+            free_inodes: found.f_ffree,
+        })
+    }
+
+    pub(crate) fn grow(&self, size: u64) -> io::Result<()> {
+        kernel::resize_ext4(&self.root, size / BLOCK_BYTES as u64)
+    }
+
+    /// Removes the mount point. The file system itself ends with its last user.
+    pub(crate) fn unmount(self) -> Result<()> {
+        drop(self.root);
+        rustix::mount::unmount(&self.mount_point, UnmountFlags::DETACH).cannot("unmount the file system")
+    }
+}

@@ -1,0 +1,50 @@
+//! The folder of a copy, and the sockets in folders.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+
+/// An ext4 file system, and one block after it.
+pub(crate) const IMAGE: &str = "image";
+pub(crate) const HEADER: &str = "header";
+/// Where the home mounts its image. It is empty otherwise, so that nothing starts without the data.
+pub(crate) const MOUNT_POINT: &str = "files";
+pub(crate) const CONTROL_SOCKET: &str = "control.sock";
+
+/// A folder with Unix sockets. Its own path may be longer than that of a socket can be.
+#[derive(Debug)]
+pub(crate) struct SocketFolder(File);
+
+impl SocketFolder {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        File::open(path).map(Self)
+    }
+
+    fn path_of(&self, name: &str) -> PathBuf {
+        format!("/proc/self/fd/{}/{name}", self.0.as_raw_fd()).into()
+    }
+
+    /// Replaces the socket of an earlier process. The listener does not block.
+    pub(crate) fn listen(&self, name: &str) -> io::Result<UnixListener> {
+        let new = self.path_of(&format!("{name}.new"));
+        let _ = fs::remove_file(&new);
+        let listener = UnixListener::bind(&new)?;
+        listener.set_nonblocking(true)?;
+        fs::set_permissions(&new, fs::Permissions::from_mode(0o600))?;
+        fs::rename(new, self.path_of(name))?;
+        Ok(listener)
+    }
+
+    /// Fails at once if the listener's queue is full. The stream does not block.
+    pub(crate) fn connect(&self, name: &str) -> io::Result<UnixStream> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+        rustix::net::connect(&socket, &SocketAddrUnix::new(self.path_of(name))?)?;
+        Ok(socket.into())
+    }
+}

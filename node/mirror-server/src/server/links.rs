@@ -1,0 +1,120 @@
+//! Carries the replica's links over Unix sockets.
+//!
+//! The server has no network. It listens at `COPY.sock` in the folder of links, and reaches its
+//! mirror at that copy's name in the same folder, where a relay to the other host listens.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+
+use longshore_mirror::{Channel, CopyId, LinkId, Replica};
+use rustix::event::{PollFd, PollFlags};
+
+use crate::folder::SocketFolder;
+
+#[derive(Debug)]
+struct Link {
+    id: LinkId,
+    stream: UnixStream,
+    /// The other side has closed it. The replica gets a turn to read the last bytes.
+    has_ended: bool,
+}
+
+/// The connections of one replica.
+#[derive(Debug)]
+pub(super) struct Links {
+    folder: SocketFolder,
+    listener: UnixListener,
+    open: Vec<Link>,
+}
+
+fn socket_name(copy: CopyId) -> String {
+    format!("{copy}.sock")
+}
+
+fn is_passing(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
+}
+
+impl Link {
+    fn read_into(&mut self, channel: &mut Channel) {
+        let room = channel.incoming();
+        if room.is_empty() {
+            return;
+        }
+        match self.stream.read(room) {
+            Ok(bytes @ 1..) => channel.note_received(bytes),
+            Err(error) if is_passing(&error) => {}
+            Ok(0) | Err(_) => self.has_ended = true,
+        }
+    }
+
+    fn write_from(&mut self, channel: &mut Channel) {
+        while !channel.outgoing().is_empty() && !self.has_ended {
+            match self.stream.write(channel.outgoing()) {
+                Ok(bytes) => channel.note_sent(bytes),
+                Err(error) if is_passing(&error) => return,
+                Err(_) => self.has_ended = true,
+            }
+        }
+    }
+}
+
+impl Links {
+    pub(super) fn listen(folder: &Path, copy: CopyId) -> io::Result<Self> {
+        let folder = SocketFolder::open(folder)?;
+        let listener = folder.listen(&socket_name(copy))?;
+        Ok(Self { folder, listener, open: Vec::new() })
+    }
+
+    /// Closes the connections of links that have ended, and opens the one that the replica wants.
+    pub(super) fn update(&mut self, replica: &mut Replica) {
+        for link in self.open.iter().filter(|link| link.has_ended) {
+            replica.disconnect(link.id);
+        }
+        self.open.retain(|link| replica.channel(link.id).is_some());
+
+        if let Some((id, mirror)) = replica.dial() {
+            match self.folder.connect(&socket_name(mirror.copy)) {
+                Ok(stream) => self.open.push(Link { id, stream, has_ended: false }),
+                Err(_) => replica.disconnect(id),
+            }
+        }
+    }
+
+    /// The listener, and then each connection.
+    pub(super) fn to_poll(&self, replica: &mut Replica) -> impl Iterator<Item = PollFd<'_>> {
+        let connections = self.open.iter().map(|link| {
+            let mut flags = PollFlags::IN;
+            flags.set(PollFlags::OUT, replica.channel(link.id).is_some_and(|it| !it.outgoing().is_empty()));
+            PollFd::new(&link.stream, flags)
+        });
+        std::iter::once(PollFd::new(&self.listener, PollFlags::IN)).chain(connections)
+    }
+
+    /// Reads what has arrived. `ready` has the results for [`Self::to_poll`].
+    pub(super) fn receive(&mut self, replica: &mut Replica, ready: &[PollFlags]) {
+        let is_readable = |flags: &PollFlags| !flags.difference(PollFlags::OUT).is_empty();
+        for (link, _) in self.open.iter_mut().zip(&ready[1..]).filter(|(_, flags)| is_readable(flags)) {
+            if let Some(channel) = replica.channel(link.id) {
+                link.read_into(channel);
+            }
+        }
+
+        if is_readable(&ready[0])
+            && let Ok((stream, _)) = self.listener.accept()
+            && stream.set_nonblocking(true).is_ok()
+        {
+            self.open.push(Link { id: replica.accept(), stream, has_ended: false });
+        }
+    }
+
+    /// Writes what the sockets take without waiting.
+    pub(super) fn send(&mut self, replica: &mut Replica) {
+        for link in &mut self.open {
+            if let Some(channel) = replica.channel(link.id) {
+                link.write_from(channel);
+            }
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! The server: one thread that drives a replica with the kernel's requests, its links and its clock.
+//!
+//! It may be killed at any moment. The keeper then starts another, which goes on from the shared
+//! memory, and the file system only sees a pause.
+
+mod callers;
+mod links;
+mod words;
+
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant, SystemTime};
+
+use longshore_mirror::{Replica, Role, TICK_MS, Tuning};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::Errno;
+use rustix::mm::MlockAllFlags;
+
+use self::callers::Callers;
+use self::links::Links;
+use crate::control::{Answer, Mount, Order, Report};
+use crate::error::{Context, Error, Result};
+use crate::files::Files;
+use crate::fuse::{Connection, Device};
+use crate::notes::{EXIT_OTHER_LAYOUT, EXIT_RESTART, KeeperNote, Line, Received, ServerNote};
+use crate::shared;
+
+const TICK: Duration = Duration::from_millis(TICK_MS);
+/// The kernel's requests and the protocol's steps take turns of at most this long, plus one call.
+const TURN: Duration = Duration::from_millis(2);
+/// The keeper hears of the server at least this often.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// How long an ending server waits for the mirror to confirm its last writes.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a poll has found.
+struct Ready {
+    has_request: bool,
+    has_note: bool,
+    has_caller: bool,
+    links: Vec<PollFlags>,
+}
+
+/// What callers and the keeper have asked for.
+#[derive(Default)]
+struct Wishes {
+    mount: bool,
+    restart: bool,
+    stop: bool,
+}
+
+struct Server {
+    replica: Replica,
+    device: Device,
+    links: Links,
+    callers: Callers,
+    keeper: Line,
+    /// As the keeper has last told it.
+    mount: Mount,
+    wishes: Wishes,
+    last_note: ServerNote,
+    next_note: Instant,
+    next_tick: Instant,
+    settling_since: Option<Instant>,
+    is_memory_locked: bool,
+}
+
+fn unix_ms() -> u64 {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
+
+/// Serves the copy in `folder`. Standard input is the keeper's `/dev/fuse`.
+pub(crate) fn run(folder: &Path, links: &Path, memory: &Path) -> Result<ExitCode> {
+    let keeper = Line::to_keeper().cannot("reach the keeper")?;
+    // Under memory pressure, the kernel writes the file system back through this process. So its
+    // pages must stay, and its allocations must not wait for that writeback.
+    let _ = rustix::process::configure_io_flusher_behavior(true);
+    let locked =
+        rustix::mm::mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT);
+
+    let opened = File::options().read(true).write(true).open(memory).and_then(shared::open);
+    let Some((journal, dirty_map)) = opened.cannot("map the shared memory")? else {
+        return Ok(EXIT_OTHER_LAYOUT.into());
+    };
+    let files = Files::open(folder).cannot("open the copy")?;
+    let mut replica = Replica::open(Box::new(files), dirty_map, Tuning::DEFAULT, unix_ms())
+        .map_err(|error| Error::new(format!("cannot open the copy {}: {error}", folder.display())))?;
+    let fuse = std::io::stdin().as_fd().try_clone_to_owned().cannot("take over /dev/fuse")?;
+
+    let mut server = Server {
+        device: Device::resume(fuse.into(), journal, &mut replica)?,
+        links: Links::listen(links, replica.status().copy)
+            .cannot(format_args!("listen in {}", links.display()))?,
+        callers: Callers::listen(folder).cannot(format_args!("listen in {}", folder.display()))?,
+        replica,
+        keeper,
+        mount: Mount::Unmounted,
+        wishes: Wishes::default(),
+        last_note: ServerNote::default(),
+        next_note: Instant::now(),
+        next_tick: Instant::now() + TICK,
+        settling_since: None,
+        is_memory_locked: locked.is_ok(),
+    };
+    server.take_notes()?;
+    server.serve()
+}
+
+impl Server {
+    fn serve(mut self) -> Result<ExitCode> {
+        let mut has_more = true;
+        loop {
+            self.links.update(&mut self.replica);
+            let ready = self.poll(has_more)?;
+
+            self.links.receive(&mut self.replica, &ready.links);
+            if ready.has_note {
+                self.take_notes()?;
+            }
+            if ready.has_request {
+                self.serve_requests()?;
+            }
+            if ready.has_caller {
+                self.serve_caller();
+            }
+            has_more = self.work()?;
+            if Instant::now() >= self.next_tick {
+                self.tick()?;
+                has_more = true;
+            }
+
+            if self.wishes.restart {
+                return Ok(EXIT_RESTART.into());
+            }
+            if self.may_end() {
+                self.replica.close();
+                return Ok(ExitCode::SUCCESS);
+            }
+        }
+    }
+
+    /// Waits for a descriptor or the next tick, unless there is work.
+    fn poll(&mut self, has_more: bool) -> Result<Ready> {
+        let mut polled = vec![PollFd::new(&self.keeper, PollFlags::IN)];
+        polled.extend(self.device.pollable().map(|device| PollFd::from_borrowed_fd(device, PollFlags::IN)));
+        let callers_start = polled.len();
+        polled.extend(self.callers.to_poll());
+        let links_start = polled.len();
+        polled.extend(self.links.to_poll(&mut self.replica));
+
+        let wait =
+            if has_more { Duration::ZERO } else { self.next_tick.saturating_duration_since(Instant::now()) };
+        match rustix::event::poll(&mut polled, Timespec::try_from(wait).ok().as_ref()) {
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(error) => return Err(error).cannot("wait for requests"),
+        }
+
+        let is_any_ready = |part: &[PollFd<'_>]| part.iter().any(|polled| !polled.revents().is_empty());
+        Ok(Ready {
+            has_note: is_any_ready(&polled[..1]),
+            has_request: is_any_ready(&polled[1..callers_start]),
+            has_caller: is_any_ready(&polled[callers_start..links_start]),
+            links: polled[links_start..].iter().map(PollFd::revents).collect(),
+        })
+    }
+
+    fn serve_requests(&mut self) -> Result<()> {
+        let began = Instant::now();
+        while self.device.serve(&mut self.replica)? && began.elapsed() < TURN {
+            // The mirror writes while the home does the next request.
+            self.links.send(&mut self.replica);
+        }
+        Ok(())
+    }
+
+    /// Does steps of the protocol, and returns whether more are due.
+    fn work(&mut self) -> Result<bool> {
+        let began = Instant::now();
+        loop {
+            // A flush must be on its way before the home's own sync blocks this thread.
+            self.links.send(&mut self.replica);
+            self.device.answer_flushes(&self.replica)?;
+            if began.elapsed() >= TURN {
+                return Ok(true);
+            }
+            if !self.replica.work() {
+                return Ok(false);
+            }
+        }
+    }
+
+    fn tick(&mut self) -> Result<()> {
+        self.replica.tick(unix_ms());
+        // Ticks that a stall has swallowed are not made up for.
+        self.next_tick = Instant::now() + TICK;
+        self.tell_keeper();
+        Ok(())
+    }
+
+    fn take_notes(&mut self) -> Result<()> {
+        loop {
+            match self.keeper.receive() {
+                Received::Note(KeeperNote { mount, wants_stop }) => {
+                    self.mount = mount;
+                    self.wishes.stop |= wants_stop;
+                }
+                // A connection cannot be polled before it is mounted, so a read finds that out.
+                Received::Nothing => return self.device.serve(&mut self.replica).map(drop),
+                Received::End => return Err(Error::new("the keeper has ended")),
+            }
+        }
+    }
+
+    fn tell_keeper(&mut self) {
+        let status = self.replica.status();
+        let note = ServerNote {
+            should_mount: self.wishes.mount && status.may_mount && !self.wishes.stop,
+            should_unmount: status.role != Role::Home || status.doubt.is_some(),
+            wants_stop: self.wishes.stop,
+            state: words::state_of(&status),
+        };
+        if note != self.last_note || Instant::now() >= self.next_note {
+            self.keeper.send(&note);
+            self.last_note = note;
+            self.next_note = Instant::now() + HEARTBEAT;
+        }
+    }
+
+    /// Whether a stop is wanted, no write can come any more, and the mirror has the last ones.
+    fn may_end(&mut self) -> bool {
+        if !self.wishes.stop || self.device.connection() == Connection::Open {
+            return false;
+        }
+        let since = *self.settling_since.get_or_insert_with(Instant::now);
+        self.replica.settle() || since.elapsed() >= SETTLE_TIMEOUT
+    }
+
+    fn serve_caller(&mut self) {
+        let Some(caller) = self.callers.next() else { return };
+        let refusal = caller.order().and_then(|order| self.obey(order)).err();
+        self.tell_keeper();
+        caller.answer(&Answer { refusal, report: self.report() });
+    }
+
+    fn obey(&mut self, order: Order) -> std::result::Result<(), String> {
+        let replica = &mut self.replica;
+        match order {
+            Order::Look => {}
+            Order::Observe(record) => replica.observe(record),
+            Order::Mount => self.wishes.mount = true,
+            Order::Seal { version } => {
+                replica.seal(version).map_err(|why| format!("this copy cannot be promoted: {why}"))?;
+            }
+            Order::Trust => replica.trust().map_err(|why| format!("this copy cannot be trusted: {why}"))?,
+            Order::DiscardOwnWrites => replica.discard_own_writes().map_err(|why| why.to_string())?,
+            Order::Check => replica.begin_check(),
+            Order::Grow { size } => {
+                replica.grow(size).map_err(|why| format!("the image cannot grow: {why}"))?
+            }
+            Order::NoteFormatted => replica.note_formatted().map_err(|why| why.to_string())?,
+            Order::Restart => self.wishes.restart = true,
+            Order::Stop => self.wishes.stop = true,
+        }
+        Ok(())
+    }
+
+    fn report(&self) -> Report {
+        Report {
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            process: std::process::id(),
+            status: self.replica.status(),
+            mount: self.mount.clone(),
+            wants_mount: self.wishes.mount,
+            wants_stop: self.wishes.stop,
+            flushes: self.device.flush_count(),
+            is_io_flusher: rustix::process::is_io_flusher().unwrap_or(false),
+            is_memory_locked: self.is_memory_locked,
+        }
+    }
+}
