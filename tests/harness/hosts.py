@@ -10,11 +10,13 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from fleet import Fleet, until
+from lossy_disk import Switch
 
 HARNESS = Path(__file__).resolve().parent
 SCRIPTS = HARNESS.parents[1] / "scripts"
@@ -194,7 +196,25 @@ class Hosts(Fleet):
         """In the order of systemd."""
         self.stop_node(number)
         terminate([self.guards[number].pid, *self.proxies(number), self.engine_process(number)], f"a daemon of p{number}")
+        self.sync_disk(number)
         self.power_off(number)
+
+    def lossy_disk(self, number: int) -> Switch | None:
+        folder = self.host_folder(number).with_suffix(".lossy")
+        return Switch(folder) if folder.exists() else None
+
+    def sync_disk(self, number: int) -> None:
+        """Only a lossy disk needs this."""
+        if self.lossy_disk(number):
+            self.run("sync", "--file-system", self.host_folder(number))
+
+    def power_off_together(self, numbers: Iterable[int]) -> None:
+        """Their lossy disks stop at the same moment, so no host can react to the end of another."""
+        victims = list(numbers)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda disk: disk.ask("freeze"), filter(None, map(self.lossy_disk, victims))))
+        for number in victims:
+            self.power_off(number)
 
     def power_off(self, number: int) -> None:
         self.run(SCRIPTS / "docker-hosts", "kill", f"host-{number}", "--dir", self.folder / "h")
@@ -205,8 +225,7 @@ class Hosts(Fleet):
         self.start_guard(number)
 
     def cut_power(self) -> None:
-        for number in self.numbers:
-            self.power_off(number)
+        self.power_off_together(self.numbers)
         while self.processes:
             self.processes.pop().wait()
 
@@ -231,21 +250,30 @@ class Hosts(Fleet):
 
 @contextlib.contextmanager
 def running_hosts(
-    longshore: str, count: int = len(NUMBERS), disk_gib: int = 0, kind: type[Hosts] = Hosts, engines: Sequence[str] = ()
+    longshore: str,
+    count: int = len(NUMBERS),
+    disk_gib: int = 0,
+    kind: type[Hosts] = Hosts,
+    engines: Sequence[str] = (),
+    lossy: bool = False,
 ) -> Iterator[Hosts]:
-    """The folder with the logs stays if the block fails. `disk_gib`: each host has a disk of this size for all its data."""
+    """The folder with the logs stays if the block fails. `disk_gib`: each host has a disk of this size for all its data.
+
+    `lossy`: a power cut loses what the host has not synced to that disk.
+    """
     parent = tempfile.gettempdir()
     folder = Path(tempfile.mkdtemp(prefix="longshore-bench-", dir=parent if len(parent) <= TMPDIR_LENGTH_MAX else "/tmp"))
     script: list[str | Path] = [SCRIPTS / "docker-hosts", "--dir", folder / "h"]
     try:
         options = ["--bridges", "--large-mib", "1", "--format", "json", "--until-exit-of", str(os.getpid())]
-        options += ["--disk-gib", str(disk_gib), "--engines", ",".join(engines)]
+        options += ["--disk-gib", str(disk_gib), "--engines", ",".join(engines), *(["--lossy"] if lossy else [])]
         hosts = kind(longshore, folder, json.loads(subprocess.check_output([*script, "up", str(count), *options])))
         for at in (at for at, engine in enumerate(engines) if engine == "none"):
             hosts.engines[at] = "none"
         try:
             for number in hosts.numbers if disk_gib else ():
                 (hosts.host_folder(number) / "node").mkdir(0o700)
+                hosts.sync_disk(number)
                 (folder / str(number)).symlink_to(hosts.host_folder(number) / "node")
             hosts.form()
             for number in hosts.numbers:

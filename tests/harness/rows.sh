@@ -45,6 +45,11 @@ tool_caddy() { install_missing caddy=caddy; }
 tool_cc() { install_missing cc=build-essential; }
 tool_clones() { install_missing mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs; }
 tool_compose() { install_compose; }
+# MariaDB's core packages have no service.
+tool_databases() {
+    install_missing '/usr/lib/postgresql/*/bin/pg_amcheck=postgresql' /usr/sbin/mariadbd=mariadb-server-core \
+        mariadb=mariadb-client-core mkfs.ext4=e2fsprogs /usr/bin/python3=python3
+}
 tool_etcd() { install_missing etcd=etcd-server && program COMPARE longshore-tests longshore-compare; }
 tool_haproxy() { install_missing haproxy=haproxy; }
 tool_other_s3() { install_minio && install_rclone; }
