@@ -3,7 +3,7 @@
 import pages
 import shop
 
-from checks import says
+from checks import eventually, says
 
 HOSTS = 3
 BACKUPS = "docs/guides/backups.md"
@@ -28,6 +28,9 @@ def move(reader, host):
 
 def check_one_file_comes_back(reader):
     reader.follow(f"{BACKUPS}#default-backups")
+    # The new schedule begins with a backup, which must not have the changes below.
+    eventually(lambda: reader.printed_by("longshore point ls shop").split()[-1] == "policy")
+    shop.until_idle(reader)
     reader.enter("longshore exec web rm /usr/share/nginx/html/index.html")
     reader.follow(f"{BACKUPS}#restore-one-file")
     shop.serves(reader, "hello")
