@@ -3,14 +3,15 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use longshore_mirror::BLOCK_BYTES;
-use rustix::fs::OFlags;
+use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, UnmountFlags};
+use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, UnmountFlags};
 
 use crate::error::{Context, Error, Result};
 use crate::kernel;
@@ -21,7 +22,6 @@ const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetyp
                         sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
 /// A new image is all zeros, so nothing needs to be wiped, and the mirror gets only what is used.
 const FORMAT_OPTIONS: &str = "nodiscard,lazy_itable_init=1,lazy_journal_init=1";
-const MOUNT_OPTIONS: &std::ffi::CStr = c"errors=remount-ro,noinit_itable";
 /// A service may have a short `PATH`.
 const PROGRAM_FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
 /// Another program can take a free loop device first.
@@ -104,14 +104,22 @@ impl LoopDevice {
         self.flush()
     }
 
-    pub(crate) fn mount(&self, mount_point: &Path) -> Result<Ext4> {
-        let mounted =
-            rustix::mount::mount(self.path(), mount_point, "ext4", MountFlags::empty(), MOUNT_OPTIONS);
-        mounted
-            .cannot("mount the image")
+    /// Mounts the file system at no path, so that no other process can get hold of it.
+    pub(crate) fn mount(&self) -> Result<Ext4> {
+        let mounted = self.mount_detached().cannot("mount the image");
+        let mount = mounted
             .map_err(|error| error.hint("nothing was formatted or repaired; `dmesg` may have the cause"))?;
-        let root = File::open(mount_point).cannot("open the file system")?;
-        Ok(Ext4 { root, mount_point: mount_point.to_owned() })
+        let root = rustix::fs::openat(&mount, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
+        Ok(Ext4 { root: root.cannot("open the file system")?.into(), mount })
+    }
+
+    fn mount_detached(&self) -> io::Result<OwnedFd> {
+        let context = rustix::mount::fsopen("ext4", FsOpenFlags::FSOPEN_CLOEXEC)?;
+        rustix::mount::fsconfig_set_string(&context, "source", self.path())?;
+        rustix::mount::fsconfig_set_string(&context, "errors", "remount-ro")?;
+        rustix::mount::fsconfig_set_flag(&context, "noinit_itable")?;
+        rustix::mount::fsconfig_create(&context)?;
+        Ok(rustix::mount::fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?)
     }
 
     /// The size of the file system, which can be less than that of the device.
@@ -130,11 +138,11 @@ impl LoopDevice {
     }
 }
 
-/// A mounted file system.
+/// A mounted file system. Unless it is attached, dropping this unmounts it.
 #[derive(Debug)]
 pub(crate) struct Ext4 {
     root: File,
-    mount_point: PathBuf,
+    mount: OwnedFd,
 }
 
 impl Ext4 {
@@ -156,9 +164,18 @@ impl Ext4 {
         kernel::resize_ext4(&self.root, size / BLOCK_BYTES as u64)
     }
 
-    /// Removes the mount point. The file system itself ends with its last user.
-    pub(crate) fn unmount(self) -> Result<()> {
-        drop(self.root);
-        rustix::mount::unmount(&self.mount_point, UnmountFlags::DETACH).cannot("unmount the file system")
+    /// Lets other processes see the file system.
+    pub(crate) fn attach(&self, mount_point: &Path) -> Result<()> {
+        let action = format!("mount the image at {}", mount_point.display());
+        fs::create_dir_all(mount_point).cannot(&action)?;
+        let from_descriptor = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+        rustix::mount::move_mount(&self.mount, "", CWD, mount_point, from_descriptor).cannot(action)
     }
+}
+
+/// Takes a file system from its mount point without waiting for it. It ends with its last user.
+pub(crate) fn detach(mount_point: &Path) {
+    while rustix::mount::unmount(mount_point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
+    // This also drops the copies of the mount that private mount namespaces have got by accident.
+    let _ = fs::remove_dir(mount_point);
 }

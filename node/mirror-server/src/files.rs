@@ -13,7 +13,7 @@ use rustix::fs::{CWD, FallocateFlags, OFlags, RenameFlags};
 use rustix::io::Errno;
 
 use crate::error::{Context, Error, Result};
-use crate::folder::{HEADER, IMAGE, MOUNT_POINT};
+use crate::folder::{HEADER, IMAGE};
 
 /// An image leaves this much of its host's disk to the node's log and to the engine.
 const HOST_FREE_BYTES_MIN: u64 = 256 << 20;
@@ -52,7 +52,6 @@ pub(crate) fn create(folder: &Path, copy: CopyId, record: Record, size: u64) -> 
 
 fn fill(folder: &Path, copy: CopyId, record: Record, size: u64) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(folder)?;
-    fs::create_dir(folder.join(MOUNT_POINT))?;
     for name in [IMAGE, HEADER] {
         File::options().write(true).create_new(true).mode(0o600).open(folder.join(name))?;
     }

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::MemfdFlags;
-use rustix::mount::UnmountFlags;
 use rustix::process::Signal;
 
 use crate::command::{COMMAND, Settings};
 use crate::control::Mount;
 use crate::error::{Context, Error, Result};
+use crate::ext4::detach;
 use crate::folder::MOUNT_POINT;
 use crate::fuse;
 use crate::notes::{EXIT_OTHER_LAYOUT, EXIT_RESTART, KeeperNote, Line, Received, STOP_SIGNALS, ServerNote};
@@ -123,10 +123,6 @@ fn catch_signals() -> io::Result<UnixStream> {
         signal_hook::low_level::pipe::register(signal, writer.try_clone()?)?;
     }
     Ok(reader)
-}
-
-fn detach(mount_point: &Path) {
-    while rustix::mount::unmount(mount_point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
 }
 
 impl Estate {

@@ -11,7 +11,7 @@ use rustix::thread::CapabilitySet;
 use crate::command::Settings;
 use crate::control::{self, Mount, Order};
 use crate::error::{Context, Error, Result};
-use crate::ext4::{Ext4, LoopDevice};
+use crate::ext4::{self, Ext4, LoopDevice};
 use crate::folder::MOUNT_POINT;
 use crate::notes::{KeeperNote, Line, Received};
 use crate::space::GROUP_BYTES;
@@ -44,17 +44,19 @@ fn may_grow_while_mounted() -> bool {
 impl Mounter<'_> {
     fn run(&self) -> Result<()> {
         self.prepare()?;
-        let mount_point = self.settings.folder.join(MOUNT_POINT);
         // This replays the journal, which `resize2fs` does not.
-        let mut file_system = self.device.mount(&mount_point)?;
+        let mut file_system = self.device.mount()?;
         if !may_grow_while_mounted() && self.extend_device(&file_system).is_ok_and(|size| size.is_some()) {
-            file_system.unmount()?;
+            drop(file_system);
             self.device.grow_unmounted()?;
-            file_system = self.device.mount(&mount_point)?;
+            file_system = self.device.mount()?;
         }
 
+        let mount_point = self.settings.folder.join(MOUNT_POINT);
+        file_system.attach(&mount_point)?;
         let kept = self.keep(&file_system);
-        kept.and(file_system.unmount())
+        ext4::detach(&mount_point);
+        kept
     }
 
     /// Makes sure that flushes arrive, and formats a blank image.
@@ -80,11 +82,12 @@ impl Mounter<'_> {
         let mut told = None;
         loop {
             let next_sync = Instant::now() + SYNC_INTERVAL;
-            file_system.sync()?;
+            let synced = file_system.sync();
             if self.device.error_count() > errors_at_mount {
                 let error = Error::new("ext4 reports damage, and has become read-only");
                 return Err(error.hint("both images stay as they are; `dmesg` has the details"));
             }
+            synced?;
 
             let cannot_grow = self.grow(file_system).err().map(|error| error.to_string());
             // The text has the free space, which changes all the time.
