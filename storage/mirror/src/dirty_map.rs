@@ -127,8 +127,13 @@ impl DirtyMap {
         }
     }
 
-    pub(crate) fn to_bitmap(&self) -> Bitmap {
-        Bitmap::from_words(self.bits().iter().map(|word| word.load(SeqCst)).collect())
+    /// The dirty ones among the first `chunks`. An interrupted growth leaves a mark beyond them.
+    pub(crate) fn to_bitmap(&self, chunks: u64) -> Bitmap {
+        let mut words: Vec<u64> = self.bits().iter().map(|word| word.load(SeqCst)).collect();
+        let (last, first_beyond) = locate(chunks);
+        words.resize(last + 1, 0);
+        words[last] &= first_beyond - 1;
+        Bitmap::from_words(words)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

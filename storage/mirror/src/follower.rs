@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use longshore_mutant::mutant;
 
-use crate::header::{Checkpoint, Contents, Doubt};
+use crate::header::{Checkpoint, Doubt};
 use crate::image::Doubted;
 use crate::local::{Local, REGION_CHUNKS, SILENCE_TICKS_MAX};
 use crate::record::Role;
@@ -196,6 +196,7 @@ fn admit(local: &mut Local, hello: Hello) -> Result<(), Refusal> {
         return Err(Refusal::Stranger);
     }
     if header.is_sealed {
+        mutant!("follow-despite-the-seal" => return grow(local, hello.size));
         return Err(Refusal::Sealed);
     }
     if header.has_own_writes {
@@ -227,16 +228,12 @@ fn grow(local: &mut Local, size: u64) -> Result<(), Refusal> {
 }
 
 fn begin_catch_up(local: &mut Local) -> Result<(), Refusal> {
-    local.image.inspect()?;
     mutant!("catch-up-without-a-mark" => return Ok(local.image.update(|header| header.doubt = None)?));
-    Ok(local.image.update(|header| {
-        header.contents = Contents::Incomplete;
-        header.doubt = None;
-    })?)
+    Ok(local.image.mark_incomplete()?)
 }
 
 fn flush(local: &mut Local, checkpoint: Option<Checkpoint>, whole_ms: Option<u64>) -> Result<(), Refusal> {
-    mutant!("mirror-skips-the-sync" => if checkpoint.is_none() && local.header().contents == Contents::Whole {
+    mutant!("mirror-skips-the-sync" => if checkpoint.is_none() && local.header().contents == crate::Contents::Whole {
         return Ok(());
     });
     match checkpoint {
@@ -245,7 +242,7 @@ fn flush(local: &mut Local, checkpoint: Option<Checkpoint>, whole_ms: Option<u64
     }
     if let Some(unix_ms) = whole_ms {
         local.image.note_whole_until(unix_ms);
-        local.image.update(|header| header.contents = Contents::Whole)?;
+        local.image.mark_whole()?;
     }
     Ok(())
 }

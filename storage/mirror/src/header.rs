@@ -74,14 +74,18 @@ pub(crate) struct Header {
     pub(crate) record: Record,
     /// Bytes of the image without its stamp.
     pub(crate) size: u64,
+    /// The size that a growth has tried to reach. If it was interrupted, a stray stamp may lie there.
+    pub(crate) growing_to: Option<u64>,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) contents: Contents,
     pub(crate) doubt: Option<Doubt>,
     /// The home has pledged in the version of `record`.
     pub(crate) has_pledged: bool,
+    /// The same, even if the home has released itself since.
+    pub(crate) has_ever_pledged: bool,
     /// The mirror accepts no stream in the version of `record`.
     pub(crate) is_sealed: bool,
-    /// It was replaced as the home while it had no pledge, so it may have answered flushes alone.
+    /// It was replaced as the home, and may have answered flushes that its successor lacks.
     pub(crate) has_own_writes: bool,
     pub(crate) clean_mark: Option<CleanMark>,
     /// ext4's count of mounts is one of these, unless somebody else has used the image. They differ
@@ -100,6 +104,8 @@ pub(crate) struct Stamp {
     /// That of the header's record.
     pub(crate) version: u64,
     pub(crate) checkpoint: Checkpoint,
+    /// A catch-up has begun, so an older header must not call the image whole.
+    pub(crate) is_incomplete: bool,
 }
 
 /// Why a block is no header or stamp.
@@ -111,15 +117,18 @@ pub(crate) enum Unreadable {
 
 impl Header {
     pub(crate) fn new(copy: CopyId, record: Record, size: u64) -> Self {
-        let is_first_home = record.role_of(copy) == Role::Home && record.term == 1;
+        // At any later version, an earlier copy may have had data.
+        let is_first_home = record.role_of(copy) == Role::Home && record.version == 1;
         Self {
             copy,
             record,
             size,
+            growing_to: None,
             checkpoint: Checkpoint::default(),
             contents: if is_first_home { Contents::Blank } else { Contents::Incomplete },
             doubt: None,
             has_pledged: false,
+            has_ever_pledged: false,
             is_sealed: false,
             has_own_writes: false,
             clean_mark: None,
@@ -134,7 +143,46 @@ impl Header {
     }
 
     pub(crate) fn stamp(&self) -> Stamp {
-        Stamp { copy: self.copy, version: self.record.version, checkpoint: self.checkpoint }
+        Stamp {
+            copy: self.copy,
+            version: self.record.version,
+            checkpoint: self.checkpoint,
+            is_incomplete: self.contents == Contents::Incomplete,
+        }
+    }
+
+    pub(crate) fn pledge(&mut self) {
+        self.has_pledged = true;
+        self.has_ever_pledged = true;
+    }
+
+    /// Whether a later record proves that this copy has once stored more than this header has.
+    pub(crate) fn is_set_back_according_to(&self, record: &Record) -> bool {
+        // `InSync` is proposed only after both copies have stored its version, and the home a pledge.
+        let lacks_the_version = record.in_sync && record.version > self.record.version;
+        match record.role_of(self.copy) {
+            Role::Home => {
+                let lacks_the_pledge = record.in_sync && !self.has_ever_pledged;
+                let lacks_the_seal = record.term > self.record.term && !self.is_sealed;
+                lacks_the_version || lacks_the_pledge || lacks_the_seal
+            }
+            Role::Mirror => lacks_the_version,
+            Role::Retired => false,
+        }
+    }
+
+    /// Whether a later record proves that this home's successor was the mirror of its pledge. An
+    /// operator can also replace the mirror and promote that, in versions that this home never sees.
+    pub(crate) fn has_pledged_to_successor(&self, record: &Record) -> bool {
+        let promotions = record.term - self.record.term;
+        let is_mirror_promoted = promotions == 1 && self.record.mirror == Some(record.home);
+
+        // Each promotion takes a version and leaves no mirror, and naming the next one takes another.
+        // With no version to spare, nobody has replaced the first mirror.
+        let new_mirrors = promotions.saturating_sub(1) + u64::from(record.mirror.is_some());
+        let has_no_spare_version =
+            record.version - self.record.version == promotions.saturating_add(new_mirrors);
+        self.has_pledged && (is_mirror_promoted || has_no_spare_version)
     }
 
     pub(crate) fn encode_into(&self, block: &mut [u8]) {
@@ -143,6 +191,11 @@ impl Header {
 
     pub(crate) fn decode_from(block: &[u8]) -> Result<Self, Unreadable> {
         decode(HEADER_MAGIC, block)
+    }
+
+    /// Whether the block has a header of any format, even a damaged one.
+    pub(crate) fn begins(block: &[u8]) -> bool {
+        block.starts_with(HEADER_MAGIC)
     }
 }
 

@@ -9,7 +9,9 @@ use longshore_mutant::mutant;
 
 use crate::buffer::AlignedBuffer;
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
-use crate::header::{Checkpoint, Doubt, FORMAT_VERSION, HEADER_FILE_BYTES, Header, Stamp, Unreadable};
+use crate::header::{
+    Checkpoint, Contents, Doubt, FORMAT_VERSION, HEADER_FILE_BYTES, Header, Stamp, Unreadable,
+};
 
 /// Where ext4's superblock has `s_mnt_count`, two bytes in little-endian order.
 pub const MOUNT_COUNT_OFFSET: usize = 1024 + 0x34;
@@ -51,17 +53,30 @@ impl Image {
     pub(crate) fn create(disk: Box<dyn Disk>, header: Header) -> io::Result<()> {
         let mut image = Self { disk, header, has_new_time: false, block: AlignedBuffer::new(BLOCK_BYTES) };
         image.disk.reserve(DiskFile::Header, HEADER_FILE_BYTES)?;
+        for slot in SLOTS {
+            image.disk.read(DiskFile::Header, slot, &mut image.block)?;
+            if Header::begins(&image.block) {
+                return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the files already hold a copy"));
+            }
+        }
         image.disk.reserve(DiskFile::Image, header.size + BLOCK)?;
         image.write_stamp(&header)?;
-        SLOTS.into_iter().try_for_each(|slot| image.write_slot(slot, &header))
+        image.write_slots(&header)
     }
 
-    pub(crate) fn open(mut disk: Box<dyn Disk>) -> Result<Self, OpenError> {
+    pub(crate) fn open(
+        mut disk: Box<dyn Disk>,
+        allows_size: impl Fn(u64) -> bool,
+    ) -> Result<Self, OpenError> {
         // A process that was killed may have left a header that is readable, but not durable.
         disk.sync(DiskFile::Header)?;
         let mut block = AlignedBuffer::new(BLOCK_BYTES);
+        let mut read_error = None;
         let [first, second] = SLOTS.map(|slot| {
-            disk.read(DiskFile::Header, slot, &mut block).map_err(|_| Unreadable::Damaged)?;
+            if let Err(error) = disk.read(DiskFile::Header, slot, &mut block) {
+                read_error = Some(error).filter(|error| error.kind() != io::ErrorKind::UnexpectedEof);
+                return Err(Unreadable::Damaged);
+            }
             Header::decode_from(&block)
         });
 
@@ -72,8 +87,11 @@ impl Image {
             }
             (Ok(header), _) => (header, (first != second).then_some(SLOTS[1])),
             (_, Ok(header)) => (header, Some(SLOTS[0])),
-            _ => return Err(OpenError::Damaged),
+            _ => return Err(read_error.map_or(OpenError::Damaged, OpenError::Io)),
         };
+        if !allows_size(header.size) {
+            return Err(OpenError::Size(header.size));
+        }
         let mut image = Self { disk, header, has_new_time: false, block };
         if let Some(slot) = outdated_slot {
             image.write_slot(slot, &header)?;
@@ -81,7 +99,7 @@ impl Image {
 
         // The second slot lacks the checkpoints, and the stamp has the last one in any case.
         if image.inspect().is_ok()
-            && let Some(stamp) = image.read_stamp()
+            && let Ok(stamp) = image.read_stamp()
             && stamp.checkpoint > header.checkpoint
         {
             image.disk.sync(DiskFile::Image)?;
@@ -99,7 +117,7 @@ impl Image {
         let mut header = self.header;
         change(&mut header);
         if header != self.header {
-            let stored = SLOTS.into_iter().try_for_each(|slot| self.write_slot(slot, &header));
+            let stored = self.write_slots(&header);
             self.unless_failed(stored)?;
             self.header = header;
         }
@@ -129,7 +147,7 @@ impl Image {
         if !is_kept && self.header.doubt != Some(doubt) {
             self.header.doubt = Some(doubt);
             let header = self.header;
-            let _ = SLOTS.into_iter().try_for_each(|slot| self.write_slot(slot, &header));
+            let _ = self.write_slots(&header);
         }
         Doubted(doubt)
     }
@@ -172,18 +190,51 @@ impl Image {
         Ok(())
     }
 
-    /// Extends the image. The old stamp stays among the new blocks.
+    /// Marks the image before a catch-up changes it. The catch-up ends any doubt.
+    pub(crate) fn mark_incomplete(&mut self) -> Result<(), Doubted> {
+        self.inspect()?;
+        self.update(|header| {
+            header.contents = Contents::Incomplete;
+            header.doubt = None;
+        })?;
+        self.stamp(self.header)
+    }
+
+    /// Ends a catch-up whose writes are synced.
+    pub(crate) fn mark_whole(&mut self) -> Result<(), Doubted> {
+        if self.header.contents == Contents::Whole {
+            return Ok(());
+        }
+        self.inspect()?;
+        self.stamp(Header { contents: Contents::Whole, ..self.header })?;
+        self.update(|header| header.contents = Contents::Whole)
+    }
+
+    /// Extends the image with zeros. After a crash, the first new block may keep the old stamp.
     ///
     /// The outer error: the disk has failed. The inner one: it has no room.
     pub(crate) fn grow(&mut self, size: u64) -> Result<io::Result<()>, Doubted> {
-        assert!(size > self.header.size);
+        let Header { size: old_size, growing_to, .. } = self.header;
+        assert!(size > old_size);
         self.inspect()?;
-        if let Err(error) = self.disk.reserve(DiskFile::Image, size + BLOCK) {
+        let stray_stamp = growing_to.filter(|offset| *offset > old_size && offset.is_multiple_of(BLOCK));
+        let end = size.max(stray_stamp.unwrap_or(0)).saturating_add(BLOCK);
+        if let Err(error) = self.disk.reserve(DiskFile::Image, end) {
             return Ok(Err(error));
         }
-        let stamped = self.write_stamp(&Header { size, ..self.header });
-        self.unless_failed(stamped)?;
-        self.update(|header| header.size = size).map(Ok)
+        // The other copy has zeros there, and no dirty map knows of the difference.
+        if let Some(offset) = stray_stamp {
+            self.erase_stamp(offset)?;
+        }
+
+        self.update(|header| header.growing_to = Some(size))?;
+        self.stamp(Header { size, ..self.header })?;
+        self.update(|header| {
+            header.size = size;
+            header.growing_to = None;
+        })?;
+        // With its stamp, a header from before the growth would pass, and cut the image short.
+        self.erase_stamp(old_size).map(Ok)
     }
 
     /// Looks for signs that somebody else has changed the files, and records them as a doubt.
@@ -192,12 +243,11 @@ impl Image {
         if let Some(doubt) = self.disk.inspect() {
             return Err(self.distrust(doubt));
         }
-        let Some(stamp) = self.read_stamp().filter(|stamp| stamp.copy == self.header.copy) else {
-            return Err(self.distrust(Doubt::Foreign));
-        };
+        let stamp = self.read_stamp().map_err(|doubt| self.distrust(doubt))?;
         mutant!("ignore-a-set-back" => return self.checked_mount_count());
         let is_image_older = stamp.checkpoint < self.header.checkpoint;
-        let is_header_older = stamp.version > self.header.record.version;
+        let is_header_older = stamp.version > self.header.record.version
+            || (stamp.is_incomplete && self.header.contents != Contents::Incomplete);
         if is_image_older || is_header_older {
             return Err(self.distrust(Doubt::SetBack));
         }
@@ -211,7 +261,9 @@ impl Image {
             return Err(self.distrust(doubt));
         }
         let header = self.header;
-        let reserved = self.disk.reserve(DiskFile::Image, header.size + BLOCK);
+        // The doubt may be only in memory so far, and the new stamp hides its reason.
+        let stored = self.write_slots(&header);
+        let reserved = stored.and_then(|()| self.disk.reserve(DiskFile::Image, header.size + BLOCK));
         let stamped = reserved.and_then(|()| self.write_stamp(&header));
         self.unless_failed(stamped)?;
         let mount_count = self.read_mount_count()?;
@@ -243,9 +295,25 @@ impl Image {
         Ok(mount_count_in(&self.block))
     }
 
-    fn read_stamp(&mut self) -> Option<Stamp> {
-        self.disk.read(DiskFile::Image, self.header.size, &mut self.block).ok()?;
-        Stamp::decode_from(&self.block).ok()
+    fn read_stamp(&mut self) -> Result<Stamp, Doubt> {
+        if let Err(error) = self.disk.read(DiskFile::Image, self.header.size, &mut self.block) {
+            let is_cut_short = error.kind() == io::ErrorKind::UnexpectedEof;
+            return Err(if is_cut_short { Doubt::Foreign } else { Doubt::Failed });
+        }
+        let stamp = Stamp::decode_from(&self.block).ok();
+        stamp.filter(|stamp| stamp.copy == self.header.copy).ok_or(Doubt::Foreign)
+    }
+
+    fn stamp(&mut self, header: Header) -> Result<(), Doubted> {
+        let stamped = self.write_stamp(&header);
+        self.unless_failed(stamped)
+    }
+
+    fn erase_stamp(&mut self, offset: u64) -> Result<(), Doubted> {
+        self.block.fill(0);
+        let erased = self.disk.write(DiskFile::Image, offset, &self.block);
+        self.unless_failed(erased)?;
+        self.sync()
     }
 
     /// Also syncs all earlier writes of the image.
@@ -254,6 +322,10 @@ impl Image {
         self.disk.write(DiskFile::Image, header.size, &self.block)?;
         mutant!("note-a-checkpoint-before-its-data" => return Ok(()));
         self.disk.sync(DiskFile::Image)
+    }
+
+    fn write_slots(&mut self, header: &Header) -> io::Result<()> {
+        SLOTS.into_iter().try_for_each(|slot| self.write_slot(slot, header))
     }
 
     fn write_slot(&mut self, slot: u64, header: &Header) -> io::Result<()> {

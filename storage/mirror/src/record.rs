@@ -113,7 +113,11 @@ impl Record {
 
     /// Whether the log has produced this record after `other`.
     pub fn is_after(&self, other: &Self) -> bool {
-        self.image == other.image && (self.version, self.in_sync) > (other.version, other.in_sync)
+        if self.version == other.version {
+            return !other.in_sync && *self == Self { in_sync: true, ..*other };
+        }
+        let has_valid_ids = self.mirror.iter().chain([&self.home]).all(|member| member.copy.0 != 0);
+        self.image == other.image && self.version > other.version && self.term >= other.term && has_valid_ids
     }
 
     /// Whether the fleet may promote the mirror without an operator.
@@ -142,6 +146,7 @@ impl Record {
                 return Ok(());
             }
             Change::Behind => {}
+            Change::SetMirror(Some(new)) if new.copy.0 == 0 => return Err(Rejection::NoMirror),
             Change::SetMirror(Some(new)) if new.node == self.home.node || new.copy == self.home.copy => {
                 return Err(Rejection::BesideTheHome);
             }

@@ -11,7 +11,7 @@ use crate::header::{Contents, Doubt, Header};
 use crate::home::{FlushTicket, Home};
 use crate::image::{Doubted, Image, OpenError};
 use crate::local::{Local, Tuning, ticks};
-use crate::record::{CopyId, Member, Mode, Record, Role};
+use crate::record::{CopyId, Member, Record, Role};
 use crate::status::{Progress, Refusal, Status, Trouble};
 use crate::wire::{Channel, LinkId, WRITE_BYTES_MAX};
 
@@ -74,7 +74,8 @@ impl fmt::Debug for Replica {
 }
 
 impl Replica {
-    /// Writes a new copy into empty files: the first home, or a mirror that has yet to catch up.
+    /// Writes a new copy into empty files: the home of a record at its first version, or a mirror
+    /// that has yet to catch up. Files that hold a copy fail with [`io::ErrorKind::AlreadyExists`].
     pub fn create(
         disk: Box<dyn Disk>,
         copy: CopyId,
@@ -96,12 +97,10 @@ impl Replica {
         tuning: Tuning,
         unix_ms: u64,
     ) -> Result<Self, OpenError> {
-        let image = Image::open(disk)?;
         let dirty = DirtyMap::new(memory);
-        let size = image.header().size;
-        if !tuning.allows_size(size) || !dirty.has_room_for(size / tuning.chunk_bytes as u64) {
-            return Err(OpenError::Size(size));
-        }
+        let image = Image::open(disk, |size| {
+            tuning.allows_size(size) && dirty.has_room_for(size / tuning.chunk_bytes as u64)
+        })?;
 
         let local = Local { unix_ms, ..Local::new(image, dirty, tuning) };
         let mut replica = Self { local, home: None, followers: Vec::new(), last_link: 0, inspect_ticks: 0 };
@@ -127,7 +126,7 @@ impl Replica {
             has_own_writes: header.has_own_writes,
             may_mount: home.is_some_and(|home| home.may_mount(&self.local)),
             progress,
-            trouble: home.and_then(|home| home.trouble),
+            trouble: home.and_then(Home::trouble),
             proposal: home.and_then(|home| home.proposal(&self.local)),
             whole_until_ms: header.whole_until_ms,
             resent_bytes: home.map_or(0, |home| home.resent_bytes),
@@ -163,25 +162,24 @@ impl Replica {
             self.stop_following(Refusal::Stranger);
         }
 
-        // Only this copy can have proposed `InSync`, after it had stored the version and its pledge.
         let is_home = record.role_of(old.copy) == Role::Home;
-        let lacks_its_pledge = is_new_version || (record.mode == Mode::Automatic && !old.has_pledged);
-        let is_set_back = is_home && record.in_sync && lacks_its_pledge;
 
         // A failure leaves a doubt, with which a copy is neither mounted nor promoted.
         let _ = self.local.image.update(|header| {
             header.record = record;
-            if is_set_back {
+            let is_kept = matches!(old.doubt, Some(Doubt::Differs { .. }));
+            if old.is_set_back_according_to(&record) && !is_kept {
                 header.doubt = Some(Doubt::SetBack);
             }
             if is_new_version {
                 header.has_pledged = false;
+                header.has_ever_pledged = false;
                 header.is_sealed = false;
             }
             if old.role() == Role::Home && !is_home {
                 header.clean_mark = None;
                 mutant!("overwrite-own-writes" => return);
-                header.has_own_writes = !old.has_pledged;
+                header.has_own_writes = !old.has_pledged_to_successor(&record);
             }
         });
         self.follow_header();
@@ -208,7 +206,6 @@ impl Replica {
             return Err(SealError::Incomplete);
         }
 
-        mutant!("promote-without-a-seal" => return Ok(header.whole_until_ms));
         self.stop_following(Refusal::Sealed);
         self.local.image.update(|header| header.is_sealed = true)?;
         Ok(header.whole_until_ms)
@@ -224,18 +221,23 @@ impl Replica {
         }
         self.stop_following(Refusal::Doubted(doubt));
 
-        let accepted = self.local.image.accept_files().and_then(|()| {
-            self.local.image.update(|header| {
-                header.doubt = None;
-                header.clean_mark = None;
-                // No dirty map fits a mirror with an older checkpoint than the one that it knows.
-                if header.role() != Role::Home {
-                    header.checkpoint = Default::default();
-                }
-            })
-        });
+        let accepted = self.accept_files();
         self.follow_header();
         accepted.map_err(|Doubted(doubt)| doubt)
+    }
+
+    fn accept_files(&mut self) -> Result<(), Doubted> {
+        let image = &mut self.local.image;
+        // No dirty map fits a mirror with an older checkpoint than the one that it knows. This comes
+        // before the new stamp, from which a restart would take the checkpoint back.
+        if image.header().role() != Role::Home {
+            image.update(|header| header.checkpoint = Default::default())?;
+        }
+        image.accept_files()?;
+        image.update(|header| {
+            header.doubt = None;
+            header.clean_mark = None;
+        })
     }
 
     /// An operator gives up the writes that only this former home has, or they are saved elsewhere.

@@ -16,9 +16,9 @@ use self::pacing::{Redial, Throttle};
 use self::session::{Phase, SentFlush, Session};
 use crate::dirty_map::{ALL, Baseline};
 use crate::disk::BLOCK_BYTES;
-use crate::header::{Checkpoint, CleanMark, Contents, Doubt};
+use crate::header::{Checkpoint, CleanMark, Contents, Doubt, Header};
 use crate::image::Doubted;
-use crate::local::{Local, SILENCE_TICKS_MAX, STALL_MS_MAX, ticks};
+use crate::local::{Local, REGION_CHUNKS, SILENCE_TICKS_MAX, STALL_MS_MAX, ticks};
 use crate::record::{Change, Member, Mode, Proposal, Record};
 use crate::status::{Progress, Refusal, Trouble};
 use crate::wire::{Channel, LinkId, Reply, Request, Welcome};
@@ -73,18 +73,20 @@ pub(crate) struct Home {
     checkpoint_ticks: u32,
     /// The offset of the routine check, while that runs.
     check: Option<u64>,
+    /// The last routine check has skipped a region that the home cannot read.
+    has_unreadable_region: bool,
     redial: Redial,
     throttle: Throttle,
     /// A record that a mirror has sent with its refusal, for the replica.
     pub(crate) heard: Option<Record>,
-    pub(crate) trouble: Option<Trouble>,
+    trouble: Option<Trouble>,
     pub(crate) resent_bytes: u64,
 }
 
 impl Home {
     pub(crate) fn new(local: &mut Local) -> Self {
         if let Some(CleanMark { mirror, checkpoint }) = local.header().clean_mark {
-            if local.dirty.baseline().is_none() {
+            if local.dirty.baseline().is_none() && mirror.0 != 0 {
                 local.dirty.reset(Baseline { mirror, checkpoint, compared: ALL });
             }
             // A failure leaves a doubt, and then nothing is written.
@@ -102,6 +104,7 @@ impl Home {
             has_met_mirror: false,
             checkpoint_ticks: 0,
             check: None,
+            has_unreadable_region: false,
             redial: Redial::default(),
             throttle: Throttle::default(),
             heard: None,
@@ -152,7 +155,7 @@ impl Home {
 
     /// The outer error: the disk has failed. The inner one: it has no room.
     pub(crate) fn grow(&mut self, local: &mut Local, size: u64) -> Result<io::Result<()>, Doubted> {
-        // Each copy has its old stamp among the new blocks. The mirror gets the home's.
+        // A crash can leave the old stamp of either copy among the new blocks.
         let stamp = local.tuning.chunks_of(local.header().size, BLOCK_BYTES);
         local.dirty.cover(size / local.tuning.chunk_bytes as u64);
         local.dirty.mark(stamp.clone());
@@ -176,7 +179,7 @@ impl Home {
 
     /// Whether more work would bring a clean mark no nearer.
     pub(crate) fn is_settled(&self, local: &Local) -> bool {
-        !self.waits(local) || local.dirty.is_empty()
+        !self.waits(local) || self.is_giving_up || local.dirty.is_empty()
     }
 
     /// Stores a clean mark if the mirror has everything. The next home then compares nothing.
@@ -241,6 +244,10 @@ impl Home {
         let _ = local.image.update(|header| header.has_pledged = false);
     }
 
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        self.trouble.or(self.has_unreadable_region.then_some(Trouble::Unreadable))
+    }
+
     pub(crate) fn progress(&self, local: &Local) -> Progress {
         let Some(session) = &self.session else {
             return if local.header().has_pledged { Progress::Mirrored } else { Progress::Alone };
@@ -287,7 +294,10 @@ impl Home {
     }
 
     pub(crate) fn begin_check(&mut self) {
-        self.check.get_or_insert(0);
+        if self.check.is_none() {
+            self.check = Some(0);
+            self.has_unreadable_region = false;
+        }
     }
 
     pub(crate) fn tick(&mut self, local: &mut Local) {
@@ -355,7 +365,10 @@ impl Home {
             (Phase::Greeting, Reply::Welcome(welcome)) => self.take_welcome(local, welcome)?,
             (Phase::Greeting, _) | (_, Reply::Welcome(_)) => return Err(Trouble::Garbled.into()),
             (_, Reply::Compared { offset, differing }) => {
-                session.note_comparison(local, offset, differing)?
+                session.note_comparison(local, offset, differing)?;
+                if let Some(end) = session.checking.take() {
+                    self.advance_check(local, end)?;
+                }
             }
             (_, Reply::Done { number }) => self.take_confirmation(local, number)?,
         }
@@ -363,7 +376,9 @@ impl Home {
     }
 
     fn take_welcome(&mut self, local: &mut Local, welcome: Welcome) -> Result<(), Failure> {
-        if local.header().record.mirror.is_none_or(|mirror| mirror.copy != welcome.copy) {
+        if local.header().record.mirror.is_none_or(|mirror| mirror.copy != welcome.copy)
+            || welcome.copy.0 == 0
+        {
             return Err(Trouble::Garbled.into());
         }
         mutant!("trust-the-mirror-after-a-power-cut" => if local.header().has_pledged && local.dirty.baseline().is_none() {
@@ -420,11 +435,14 @@ impl Home {
             session.phase = Phase::InStep;
             self.is_giving_up = false;
             self.trouble = None;
-            local.image.update(|header| header.has_pledged = true)?;
+            session.note_progress(false);
+            local.image.update(Header::pledge)?;
         }
 
         // A link that breaks again and again before its first flush must not prolong a stall.
-        if session.phase == Phase::InStep || !local.header().has_pledged {
+        let is_link_proven = session.phase == Phase::InStep || !local.header().has_pledged;
+        let is_flush_waiting = session.is_awaited() && self.writes.wanted > self.writes.synced_on_mirror;
+        if is_link_proven && session.note_progress(is_flush_waiting) {
             self.stalled_ticks = 0;
         }
         Ok(())
@@ -469,7 +487,8 @@ impl Home {
         }
 
         let header = local.header();
-        let checkpoint = Checkpoint { term: header.record.term, number: header.checkpoint.number + 1 };
+        let checkpoint =
+            Checkpoint { term: header.record.term, number: header.checkpoint.number.saturating_add(1) };
         local.image.store_checkpoint(checkpoint)?;
         self.writes.synced_here = self.writes.accepted;
         session.send_flush(local, Some(checkpoint), self.writes.accepted);
@@ -487,7 +506,7 @@ impl Home {
             return Ok(false);
         }
         session.phase = Phase::Joining;
-        mutant!("in-sync-before-the-flush" => local.image.update(|header| header.has_pledged = true)?);
+        mutant!("in-sync-before-the-flush" => local.image.update(Header::pledge)?);
         Ok(true)
     }
 
@@ -509,16 +528,24 @@ impl Home {
     /// Compares a region at a position of the stream at which the copies must be equal.
     fn check(&mut self, local: &mut Local) -> Result<bool, Failure> {
         let (Some(session), Some(offset)) = (&mut self.session, self.check) else { return Ok(false) };
-        if !session.can_flush_whole() || !session.can_compare() || !self.throttle.allows_checking() {
+        if !session.can_flush_whole() || session.checking.is_some() || !self.throttle.allows_checking() {
             return Ok(false);
         }
         self.throttle.note_region();
-        let end = session.send_comparison(local, offset)?;
-        self.check = Some(end);
-        if end == local.header().size {
-            self.finish_check(local)?;
+        match session.send_comparison(local, offset) {
+            Ok(end) => session.checking = Some(end),
+            // The link stays: a home with a bad sector needs its mirror all the more.
+            Err(_) => {
+                self.has_unreadable_region = true;
+                self.advance_check(local, offset + (REGION_CHUNKS * local.tuning.chunk_bytes) as u64)?;
+            }
         }
         Ok(true)
+    }
+
+    fn advance_check(&mut self, local: &mut Local, offset: u64) -> Result<(), Doubted> {
+        self.check = Some(offset);
+        if offset >= local.header().size { self.finish_check(local) } else { Ok(()) }
     }
 
     fn finish_check(&mut self, local: &mut Local) -> Result<(), Doubted> {

@@ -68,6 +68,10 @@ pub(super) struct Session {
     /// The last request that the mirror has carried out.
     pub(super) done: u64,
     pub(super) silent_ticks: u32,
+    /// The end of the region that the mirror is checking.
+    pub(super) checking: Option<u64>,
+    /// The fewest unsent chunks since a flush has begun to wait for them.
+    least_unsent: Option<u64>,
     comparisons: u32,
 }
 
@@ -94,6 +98,8 @@ impl Session {
             ping: 0,
             done: 0,
             silent_ticks: 0,
+            checking: None,
+            least_unsent: None,
             comparisons: 0,
         }
     }
@@ -111,10 +117,24 @@ impl Session {
         self.is_awaited() && self.unsent.is_empty()
     }
 
+    /// Whether a waiting flush has come nearer. It never does while new writes outrun the link.
+    pub(super) fn note_progress(&mut self, is_flush_waiting: bool) -> bool {
+        let unsent = self.unsent.len();
+        if !is_flush_waiting || unsent == 0 {
+            self.least_unsent = None;
+            return true;
+        }
+        let has_shrunk = self.least_unsent.is_none_or(|least| unsent < least);
+        if has_shrunk {
+            self.least_unsent = Some(unsent);
+        }
+        has_shrunk
+    }
+
     /// Begins to stream. A home with a pledge has answered no flush that the mirror lacks, so the
     /// dirty chunks only continue the mirror's state, and it stays whole.
     pub(super) fn begin_streaming(&mut self, local: &Local) {
-        self.unsent = local.dirty.to_bitmap();
+        self.unsent = local.dirty.to_bitmap(local.header().size / local.tuning.chunk_bytes as u64);
         if local.header().has_pledged {
             self.phase = Phase::Joining;
         } else {
