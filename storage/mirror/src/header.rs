@@ -74,7 +74,7 @@ pub(crate) struct Header {
     pub(crate) record: Record,
     /// Bytes of the image without its stamp.
     pub(crate) size: u64,
-    /// The size that a growth has tried to reach. If it was interrupted, a stray stamp may lie there.
+    /// The size that a growth has tried to reach. After a crash, a stray stamp may lie there.
     pub(crate) growing_to: Option<u64>,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) contents: Contents,
@@ -158,7 +158,7 @@ impl Header {
 
     /// Whether a later record proves that this copy has once stored more than this header has.
     pub(crate) fn is_set_back_according_to(&self, record: &Record) -> bool {
-        // `InSync` is proposed only after both copies have stored its version, and the home a pledge.
+        // `InSync` is proposed only once both copies have its version, and the home a pledge.
         let lacks_the_version = record.in_sync && record.version > self.record.version;
         match record.role_of(self.copy) {
             Role::Home => {
@@ -172,13 +172,13 @@ impl Header {
     }
 
     /// Whether a later record proves that this home's successor was the mirror of its pledge. An
-    /// operator can also replace the mirror and promote that, in versions that this home never sees.
+    /// operator can also promote another copy, in versions that this home never sees.
     pub(crate) fn has_pledged_to_successor(&self, record: &Record) -> bool {
         let promotions = record.term - self.record.term;
         let is_mirror_promoted = promotions == 1 && self.record.mirror == Some(record.home);
 
-        // Each promotion takes a version and leaves no mirror, and naming the next one takes another.
-        // With no version to spare, nobody has replaced the first mirror.
+        // Each promotion takes a version and leaves no mirror, and naming the next one takes
+        // another. With no version to spare, nobody has replaced the first mirror.
         let new_mirrors = promotions.saturating_sub(1) + u64::from(record.mirror.is_some());
         let has_no_spare_version =
             record.version - self.record.version == promotions.saturating_add(new_mirrors);

@@ -228,8 +228,8 @@ impl Replica {
 
     fn accept_files(&mut self) -> Result<(), Doubted> {
         let image = &mut self.local.image;
-        // No dirty map fits a mirror with an older checkpoint than the one that it knows. This comes
-        // before the new stamp, from which a restart would take the checkpoint back.
+        // No dirty map fits a mirror with an older checkpoint than the one that it knows. This
+        // comes before the new stamp, from which a restart would take the checkpoint back.
         if image.header().role() != Role::Home {
             image.update(|header| header.checkpoint = Default::default())?;
         }

@@ -20,8 +20,8 @@ pub struct Status {
     pub has_own_writes: bool,
     pub may_mount: bool,
     pub progress: Progress,
-    /// Why the home's last link has ended. `None` once it is mirrored again, unless the routine check
-    /// has found [`Trouble::Unreadable`].
+    /// Why the home's last link has ended. `None` once it is mirrored again, unless the routine
+    /// check has found [`Trouble::Unreadable`].
     pub trouble: Option<Trouble>,
     /// What the home asks the log to commit.
     pub proposal: Option<Proposal>,
