@@ -16,6 +16,7 @@ pub mod checkers;
 pub mod cli;
 pub mod disk;
 pub mod engine;
+pub mod mirror;
 pub mod mutants;
 pub mod network;
 pub mod observation;

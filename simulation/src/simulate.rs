@@ -12,7 +12,7 @@ use crate::result::RunResult;
 use crate::runtime::{self, Context, HostClock};
 use crate::workload::{self, Workload};
 use crate::world::World;
-use crate::{random, trace};
+use crate::{mirror, random, trace};
 
 /// Interval between checks whether a healed fleet has settled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -99,6 +99,10 @@ async fn run_world(plan: &Plan, recorder: &Arc<Recorder>) -> (Option<String>, (C
 async fn phases(plan: &Plan, world: &Arc<World>, recorder: &Arc<Recorder>) -> Option<String> {
     if let Err(error) = world.plant() {
         return Some(error.to_string());
+    }
+    if plan.load.mirror {
+        Box::pin(mirror::run(plan, recorder)).await;
+        return None;
     }
     if let Err(error) = world.form_fleet().await {
         return Some(error);

@@ -38,6 +38,7 @@
 //! | [`validation`] | validations exclude each other, pass on a healthy fleet, and leave nothing |
 //! | [`cache`] | Redis clients get what the consistency of their namespace promises |
 //! | [`transactions`] | transactions and scripts are strictly serializable |
+//! | [`mirror`] | a mirrored image keeps its flushed writes; copies are equal; stalls end; status is true |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
 pub mod access;
@@ -56,6 +57,7 @@ pub mod images;
 pub mod limits;
 pub mod linearizability;
 pub mod liveness;
+pub mod mirror;
 pub mod mutes;
 pub mod operations;
 pub mod oracle;
@@ -90,6 +92,9 @@ use crate::plan::{Fault, HostId, Plan};
 
 /// Creates one checker of each kind.
 pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
+    if plan.load.mirror {
+        return mirror::all();
+    }
     if plan.load.applications.as_ref().is_some_and(|it| it.question.is_some()) {
         return vec![Box::new(forecast::Forecasts::default()), Box::new(tasks::Tasks::default())];
     }

@@ -22,6 +22,7 @@ pub(super) const LEADS: &[(&str, Lead)] = &[
     ("forget-the-catalog", Lead::Seed(39)),
     ("forget-the-lease", Lead::Scenario("pull-without-a-quorum")),
     ("ignore-a-read-error", Lead::Scenario("read-fails-at-a-start")),
+    ("ignore-a-set-back", Lead::Seed(229)),
     ("ignore-the-errors-of-a-canary", Lead::Seed(11)),
     ("keep-containers-from-before-a-recovery", Lead::Seed(39)),
     ("keep-rumours-to-oneself", Lead::Seed(12)),

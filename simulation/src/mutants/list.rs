@@ -4,7 +4,7 @@ use super::{
     BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, noisy, owners, projects, protection, restores,
     rotation,
 };
-use super::{applications, images, ingress, offsite, points, transactions};
+use super::{applications, images, ingress, mirror, offsite, points, transactions};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -578,4 +578,23 @@ pub const MUTANTS: &[Mutant] = &[
     noisy::DROP_THE_CONTAINER_OF_A_PAUSED_HOST,
     protection::DEFAULT_OVERRIDES_THE_USER,
     protection::DROP_THE_FAILOVER_OF_A_FILE,
+    mirror::ANSWER_BEFORE_THE_MIRROR,
+    mirror::MIRROR_SKIPS_THE_SYNC,
+    mirror::HOME_SKIPS_THE_SYNC,
+    mirror::GO_ALONE_BEFORE_THE_COMMIT,
+    mirror::IN_SYNC_AT_ANY_VERSION,
+    mirror::IN_SYNC_BEFORE_THE_FLUSH,
+    mirror::WAIT_ONLY_ONCE_IN_SYNC,
+    mirror::PROMOTE_A_STALE_MIRROR,
+    mirror::TRUST_THE_MIRROR_AFTER_A_POWER_CUT,
+    mirror::CLEAR_DIRTY_BITS_ON_SEND,
+    mirror::QUEUE_A_CHUNK_LATE,
+    mirror::KEEP_THE_STREAM_OF_THE_OLD_HOME,
+    mirror::FOLLOW_DESPITE_THE_SEAL,
+    mirror::CATCH_UP_WITHOUT_A_MARK,
+    mirror::KEEP_THE_CLEAN_MARK,
+    mirror::NOTE_A_CHECKPOINT_BEFORE_ITS_DATA,
+    mirror::IGNORE_A_SET_BACK,
+    mirror::OVERWRITE_OWN_WRITES,
+    mirror::WAIT_FOR_A_DEAD_MIRROR,
 ];

@@ -13,6 +13,7 @@ mod images;
 mod ingress;
 mod leads;
 mod list;
+mod mirror;
 mod noisy;
 mod offsite;
 mod owners;
@@ -239,6 +240,7 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a crate lies in the workspace");
         let mut dirs: Vec<_> = [
             "storage/src",
+            "storage/mirror/src",
             "storage/offsite/src",
             "node/redis/src",
             "raft/core/src",

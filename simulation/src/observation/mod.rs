@@ -9,6 +9,7 @@ pub mod applications;
 pub mod cache;
 pub mod exemptions;
 pub mod images;
+pub mod mirror;
 pub mod owners;
 pub mod points;
 pub mod projects;
@@ -398,6 +399,7 @@ pub enum Seen {
     Image(images::ImageEvent),
     Restore(restores::RestoreEvent),
     App(applications::AppEvent),
+    Mirror(Box<mirror::MirrorEvent>),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {
         host: HostId,

@@ -71,6 +71,9 @@ pub struct Load {
     /// An operator who restores and moves one project. There are no other clients then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<RestoreLoad>,
+    /// Whether the hosts only mirror an image. They form no fleet then, and the seed draws the faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mirror: bool,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -69,10 +69,12 @@ pub enum Profile {
     Owners,
     /// Projects get default backups, and files and commands change them, while hosts fail
     Protection,
+    /// Two copies of an image stay equal, while hosts, disks, links and a model of the log fail
+    Mirror,
 }
 
 impl Profile {
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 30] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -102,6 +104,7 @@ impl Profile {
         Self::Noisy,
         Self::Owners,
         Self::Protection,
+        Self::Mirror,
     ];
 
     pub fn name(self) -> &'static str {

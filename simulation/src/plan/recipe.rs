@@ -429,6 +429,13 @@ impl Profile {
                 },
                 ..Self::Owners.recipe()
             },
+            Self::Mirror => Recipe {
+                name: "mirror",
+                hosts: |dice| dice.pick(&[2, 3, 3]),
+                fault_ms: 40_000,
+                finish: |plan, _| plan.load.mirror = true,
+                ..USUAL
+            },
             Self::Offsite => Recipe {
                 name: "offsite",
                 fault_ms: 2 * points::FAULT_MS,
