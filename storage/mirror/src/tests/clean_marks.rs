@@ -63,3 +63,14 @@ fn a_clean_mark_does_not_cover_a_mirror_that_was_mounted_by_hand() {
     fleet[B].mount_by_hand();
     assert!(compares(&mut fleet));
 }
+
+#[test]
+fn a_home_settles_without_its_mirror_and_without_a_majority() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    fleet.has_majority = false;
+    fleet[B].cut_power(Survivors::None);
+    fleet.write([5]);
+    let start_ms = fleet.now_ms;
+    fleet.checkpoint();
+    assert!(fleet.now_ms - start_ms <= crate::STALL_MS_MAX);
+}

@@ -76,6 +76,16 @@ fn the_mirror_survives_a_power_cut_at_every_disk_call() {
 }
 
 #[test]
+fn both_copies_survive_a_kill_at_every_disk_call() {
+    for host in [A, B] {
+        for mut fleet in (0..).map_while(|calls| interrupted(host, calls)) {
+            fleet[host].kill();
+            assert_recovers(&mut fleet, host);
+        }
+    }
+}
+
+#[test]
 fn a_home_whose_write_or_sync_fails_answers_no_flush_and_is_replaced() {
     for calls in [0, 1] {
         let mut fleet = Fleet::mirrored(Mode::Automatic);

@@ -194,6 +194,21 @@ fn a_former_home_with_writes_of_its_own_is_kept_until_an_operator_discards_them(
     assert!(fleet[A].image() == fleet[B].image());
 }
 
+#[test]
+fn a_former_home_is_kept_if_an_operator_has_promoted_an_older_copy() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    fleet.set_mirror(C);
+    fleet.run_until_in_sync();
+    fleet.commit([3]);
+    fleet[A].kill();
+    fleet.set_mirror(B);
+    fleet.promote_by_operator().unwrap();
+
+    fleet[A].start();
+    fleet.run_until(|fleet| fleet[A].status().role == Role::Retired);
+    assert!(fleet[A].status().has_own_writes);
+}
+
 /// DRBD 9.2.19's fixes. Each home dies with a write that no other copy has.
 #[test]
 fn old_copies_return_in_any_order_after_failovers_through_three_hosts() {

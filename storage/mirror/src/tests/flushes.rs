@@ -113,3 +113,22 @@ fn the_queue_stays_bounded_and_the_mirror_still_gets_every_write() {
     fleet.assert_has_synced_writes(B);
     assert_eq!(fleet.record, record);
 }
+
+#[test]
+fn a_writer_that_outruns_the_link_does_not_starve_a_flush() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    fleet.bytes_per_step = 2 * BLOCK_BYTES;
+    fleet.write(1..BLOCKS);
+    let flush = fleet.begin_flush();
+    let start_ms = fleet.now_ms;
+
+    // The link needs 2.4 s for the whole image.
+    let mut blocks = (1..BLOCKS).cycle();
+    while !fleet.is_answered(&flush) {
+        assert!(fleet.now_ms - start_ms < 10_000, "the flush still waits");
+        fleet.write(blocks.by_ref().take(8));
+        while fleet[A].replica().work() || fleet[B].replica().work() {}
+        fleet.step();
+        fleet.tick();
+    }
+}

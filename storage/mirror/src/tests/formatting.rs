@@ -1,8 +1,8 @@
 //! Only a blank first home may be formatted (longhorn#6472).
 
 use super::fleet::{A, B, Fleet};
-use super::host::{Host, Survivors, member};
-use crate::{Change, Contents, Mode, Record};
+use super::host::{Host, SIZE, Survivors, TUNING, member};
+use crate::{Change, Contents, Mode, Record, Replica};
 
 fn may_be_formatted(host: &Host) -> bool {
     host.status().contents == Contents::Blank && host.status().may_mount
@@ -44,6 +44,22 @@ fn a_new_copy_for_a_mirror_or_a_later_home_is_neither_blank_nor_mounted() {
         assert_eq!(status.contents, Contents::Incomplete);
         assert!(!status.may_mount);
     }
+}
+
+#[test]
+fn a_first_home_that_has_lost_its_files_is_not_blank_again() {
+    let fleet = Fleet::mirrored(Mode::Automatic);
+    assert!(!may_be_formatted(&Host::with_copy(A, fleet.record)));
+}
+
+#[test]
+fn creating_a_copy_does_not_overwrite_an_existing_one() {
+    let mut fleet = Fleet::alone(Mode::Automatic);
+    fleet[A].kill();
+    let disk = Box::new(fleet[A].disk.clone());
+    assert!(Replica::create(disk, member(A).copy, fleet.record, SIZE, TUNING).is_err());
+    fleet[A].start();
+    assert_eq!(fleet[A].status().contents, Contents::Whole);
 }
 
 #[test]

@@ -81,3 +81,32 @@ fn an_image_neither_shrinks_nor_outgrows_its_dirty_map() {
     }
     assert_eq!(fleet[A].status().size, SIZE);
 }
+
+/// The fleets whose home was killed at each disk call of a growth, and has started again.
+fn killed_while_growing() -> Vec<Fleet> {
+    let killed_after = |calls| {
+        let mut fleet = Fleet::mirrored(Mode::Automatic);
+        fleet[A].disk.go_down_after(calls);
+        fleet[A].replica().grow(LARGER).err()?;
+        fleet[A].kill();
+        fleet.step();
+        fleet[A].start();
+        Some(fleet)
+    };
+    let fleets: Vec<_> = (0..).map_while(killed_after).collect();
+    assert!(fleets.len() > 3);
+    fleets
+}
+
+#[test]
+fn a_server_that_is_killed_while_it_grows_has_a_working_successor() {
+    killed_while_growing().iter_mut().for_each(Fleet::assert_converges);
+}
+
+#[test]
+fn an_interrupted_growth_leaves_no_difference_in_a_later_one() {
+    for mut fleet in killed_while_growing() {
+        fleet[A].replica().grow(LARGEST).unwrap();
+        fleet.assert_converges();
+    }
+}

@@ -6,8 +6,8 @@ use proptest::sample::select;
 
 use super::cases;
 use super::fleet::{A, B, Fleet};
-use super::host::{Host, SIZE, member};
-use super::senseless::{any_member, checkpoint, position, record};
+use super::host::{BLOCKS, Host, SIZE, member};
+use super::senseless::{any_member, checkpoint, exercise, position, record};
 use crate::header::{Checkpoint, CleanMark, Header, Stamp, Unreadable};
 use crate::{BLOCK_BYTES, Contents, CopyId, DiskFile, Doubt, Member, Mode, OpenError, Record};
 
@@ -59,6 +59,18 @@ proptest! {
         block[byte] ^= flipped;
         prop_assert_eq!(Stamp::decode_from(&block), Err(Unreadable::Damaged));
     }
+
+    #[test]
+    fn a_copy_with_any_header_is_refused_or_works(header in header()) {
+        let mut host = Host::with_copy(A, Record::new(7, member(A), Mode::Automatic));
+        host.kill();
+        host.disk.tamper(DiskFile::Header, 0, |block| header.encode_into(block));
+        host.disk.tamper(DiskFile::Image, BLOCKS as usize, |block| header.stamp().encode_into(block));
+        if host.try_start().is_ok() {
+            prop_assert!(header.size == SIZE || !host.status().may_mount);
+            exercise(host.replica());
+        }
+    }
 }
 
 #[test]
@@ -70,6 +82,7 @@ fn the_largest_header_fits_into_a_sector() {
         Record { term: max, version: max, mirror: Some(member), ..Record::new(max, member, Mode::Manual) };
     let header = Header {
         checkpoint,
+        growing_to: Some(max),
         doubt: Some(Doubt::Differs { offset: max }),
         clean_mark: Some(CleanMark { mirror: member.copy, checkpoint }),
         mount_counts: [u16::MAX; 2],

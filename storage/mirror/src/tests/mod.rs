@@ -12,6 +12,7 @@ mod growth;
 mod headers;
 mod host;
 mod peer;
+mod recorded_tests;
 mod senseless;
 mod tampering;
 

@@ -11,7 +11,7 @@ use super::host::{BLOCK, CHUNK, CHUNK_BYTES, CHUNKS_MAX, Host, SIZE, TUNING, mem
 use super::peer::Peer;
 use crate::header::Checkpoint;
 use crate::wire::{Hello, PROTOCOL_VERSION, Reply, Request, Welcome};
-use crate::{BLOCK_BYTES, CopyId, Doubt, Member, Mode, Record, Refusal, Replica, Trouble};
+use crate::{BLOCK_BYTES, Change, CopyId, Doubt, Member, Mode, Record, Refusal, Replica, Trouble};
 
 /// The record of [`Fleet::alone`] once it has its mirror.
 fn first_record() -> Record {
@@ -191,6 +191,54 @@ proptest! {
         // The application has written only block 1.
         prop_assert!(host.image()[2..before.len()] == before[2..]);
     }
+
+    #[test]
+    fn a_working_home_survives_a_hello_with_any_record(record in record()) {
+        survives_a_hello(record);
+    }
+}
+
+fn survives_a_hello(record: Record) {
+    let mut host = home_with_a_mirror();
+    let home = host.replica();
+    let mut mirror = Pretender::of(home).unwrap();
+    mirror.exercise(home, 6);
+    assert_eq!(home.status().proposal.map(|proposal| proposal.change), Some(Change::InSync));
+
+    Peer::home_of(home).send(home, &Request::Hello(Hello { record, ..hello() }), &[]);
+    mirror.exercise(home, 2);
+    exercise(home);
+}
+
+#[test]
+fn a_home_survives_a_record_with_another_term_in_the_same_version() {
+    survives_a_hello(Record { term: 2, in_sync: true, ..first_record() });
+}
+
+#[test]
+fn a_home_survives_a_record_whose_mirror_has_the_id_zero() {
+    let mirror = Some(Member { node: 2, copy: CopyId(0) });
+    survives_a_hello(Record { version: 3, mirror, ..first_record() });
+}
+
+#[test]
+fn a_mirror_that_was_sent_the_greatest_checkpoint_survives_its_promotion() {
+    let mut host = Host::with_copy(B, first_record());
+    let replica = host.replica();
+    let mut home = Peer::home_of(replica);
+    let checkpoint = Some(Checkpoint { term: 1, number: u64::MAX });
+    home.send(replica, &Request::Hello(hello()), &[]);
+    home.send(replica, &Request::Flush { checkpoint, whole_ms: Some(1) }, &[]);
+
+    let _ = replica.seal(2);
+    replica.observe(Record {
+        term: 2,
+        version: 4,
+        home: member(B),
+        mirror: Some(member(C)),
+        ..first_record()
+    });
+    exercise(replica);
 }
 
 #[test]

@@ -1,8 +1,13 @@
 //! Files that were deleted, set back, mounted by hand or damaged are noticed and named.
 
+use std::io;
+
 use super::fleet::{A, B, Fleet, NotPromoted};
-use super::host::{BOTH_FILES, CHUNK};
-use crate::{DiskFile, Doubt, Mode, Refusal, SavedFiles, SealError, Trouble};
+use super::host::{BLOCK, BOTH_FILES, CHUNK, CHUNKS_MAX, SIZE, TUNING};
+use crate::{
+    Contents, Disk, DiskFile, Doubt, MemoryDisk, Mode, Progress, Refusal, Replica, SavedFiles, SealError,
+    Trouble, memory_words,
+};
 
 const IMAGE: &[DiskFile] = &[DiskFile::Image];
 const HEADER: &[DiskFile] = &[DiskFile::Header];
@@ -75,6 +80,14 @@ fn a_mirror_with_one_file_set_back_is_not_promoted() {
 }
 
 #[test]
+fn a_mirror_with_both_files_set_back_by_a_version_is_not_promoted() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    let saved = save_and_fall_behind(&mut fleet, B);
+    fleet[B].set_back(&saved, BOTH_FILES);
+    assert_eq!(fleet.fail_over(), doubted(Doubt::SetBack));
+}
+
+#[test]
 fn a_mirror_that_is_set_back_by_a_checkpoint_gets_its_writes_again() {
     for files in [IMAGE, HEADER, BOTH_FILES] {
         let mut fleet = Fleet::mirrored(Mode::Automatic);
@@ -82,6 +95,41 @@ fn a_mirror_that_is_set_back_by_a_checkpoint_gets_its_writes_again() {
         fleet[B].set_back(&saved, files);
         fleet.assert_converges();
     }
+}
+
+#[test]
+fn an_old_header_does_not_make_a_half_caught_up_mirror_whole() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    fleet.leave_mirror_behind([3, 12, 30]);
+    let record = fleet.record;
+    fleet[B].replica().observe(record);
+    let saved = fleet[B].disk.save();
+    let old_image = fleet[B].image();
+
+    fleet[B].is_cut_off = false;
+    fleet.run_until(|fleet| fleet[B].image() != old_image);
+    assert_eq!(fleet[B].status().contents, Contents::Incomplete);
+    fleet[B].set_back(&saved, HEADER);
+    assert!(fleet.promote_by_operator().is_err());
+}
+
+#[test]
+fn a_header_from_before_a_growth_does_not_cut_the_image_short() {
+    let mut fleet = Fleet::alone(Mode::Automatic);
+    let saved = fleet[A].disk.save();
+    fleet[A].replica().grow(SIZE + CHUNK).unwrap();
+    fleet[A].set_back(&saved, HEADER);
+    assert!(!fleet[A].status().may_mount);
+}
+
+#[test]
+fn a_mirror_that_is_set_back_after_its_seal_is_not_mounted() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    let saved = save_and_commit(&mut fleet, B);
+    fleet.fail_over().unwrap();
+    fleet[B].set_back(&saved, BOTH_FILES);
+    fleet.run_until(|fleet| fleet[B].status().record == fleet.record);
+    assert_eq!(fleet[B].status().doubt, Some(Doubt::SetBack));
 }
 
 #[test]
@@ -178,6 +226,15 @@ fn the_check_names_a_flipped_bit_and_keeps_both_versions() {
 }
 
 #[test]
+fn a_trusted_mirror_is_compared_even_if_it_restarts_first() {
+    let mut fleet = with_a_difference(B);
+    fleet[B].replica().trust().unwrap();
+    fleet[B].kill();
+    fleet[B].start();
+    fleet.assert_converges();
+}
+
+#[test]
 fn the_check_finds_no_difference_while_the_application_writes() {
     let mut fleet = Fleet::mirrored(Mode::Automatic);
     let record = fleet.record;
@@ -189,4 +246,49 @@ fn the_check_finds_no_difference_while_the_application_writes() {
     }
     fleet.assert_converges();
     assert_eq!(fleet.record, record);
+}
+
+/// A disk that cannot read one block of its image.
+struct BadSector(MemoryDisk);
+
+impl Disk for BadSector {
+    fn read(&mut self, file: DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        if file == DiskFile::Image && (offset..offset + buffer.len() as u64).contains(&(20 * BLOCK)) {
+            return Err(io::Error::other("bad sector"));
+        }
+        self.0.read(file, offset, buffer)
+    }
+
+    fn write(&mut self, file: DiskFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.0.write(file, offset, bytes)
+    }
+
+    fn sync(&mut self, file: DiskFile) -> io::Result<()> {
+        self.0.sync(file)
+    }
+
+    fn reserve(&mut self, file: DiskFile, length: u64) -> io::Result<()> {
+        self.0.reserve(file, length)
+    }
+
+    fn inspect(&mut self) -> Option<Doubt> {
+        None
+    }
+}
+
+#[test]
+fn a_bad_sector_on_the_home_does_not_cost_it_the_mirror() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    fleet[A].shut_down();
+    let disk = Box::new(BadSector(fleet[A].disk.clone()));
+    let memory: Vec<_> = (0..memory_words(CHUNKS_MAX)).map(|_| 0.into()).collect();
+    fleet[A].process = Some(Replica::open(disk, Box::new(memory), TUNING, 0).unwrap());
+    fleet.run_until_in_sync();
+    assert_eq!(fleet[A].status().progress, Progress::Mirrored);
+
+    fleet[A].replica().begin_check();
+    fleet.run_for(10_000);
+    assert_eq!(fleet[A].status().trouble, Some(Trouble::Unreadable));
+    assert_eq!(fleet.fail_over(), Ok(()));
+    fleet.assert_has_synced_writes(B);
 }
