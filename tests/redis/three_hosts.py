@@ -45,7 +45,7 @@ def listed(row):
 
 
 def check_table_of_frameworks_is_true(hosts):
-    working, failing, wrong = listed("Work"), listed("Need a Redis container"), []
+    working, failing, wrong = listed("Work with the fleet's Redis"), listed("Need a Redis container"), []
     same(sorted(working + failing), sorted(FRAMEWORKS))
     for name, number in zip(working + failing, itertools.cycle(hosts.numbers)):
         if name == failing[0]:
