@@ -1,6 +1,7 @@
 //! Serves one connection, of a client or of another proxy.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +13,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::budget::Budget;
+use crate::caches::CACHE_SOCKET;
 use crate::dns::Resolver;
 use crate::firewall::Firewall;
 use crate::header::{self, Ends, Parsed};
 use crate::http::Http;
+use crate::mirrors::Mirrors;
 use crate::relay;
 use crate::router::{Opening, Router, Upstream};
 use crate::table::{Purpose, SERVICE_ADDRESSES, SIDE_PORT, Table};
@@ -27,6 +30,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Shared {
     pub(crate) router: Arc<Router>,
     pub(crate) http: Arc<Http>,
+    pub(crate) mirrors: Mirrors,
     pub(crate) resolver: Resolver,
     pub(crate) firewall: Arc<Firewall>,
     /// Closed once the process takes no new connections.
@@ -39,14 +43,17 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(
         file_limit: u64,
-        cache_socket: std::path::PathBuf,
+        folder: &Path,
         abort: CancellationToken,
     ) -> std::io::Result<Arc<Self>> {
         let budget = Budget::new(file_limit);
+        let cache_socket = folder.with_file_name(CACHE_SOCKET);
         let (router, resolver, connections) =
             (Arc::new(Router::new(cache_socket)), Resolver::new(), budget.connections.clone());
         let http = Http::new(router.clone(), budget.clone(), abort.clone())?;
-        Ok(Arc::new(Self { router, http, resolver, firewall: Arc::default(), connections, abort, budget }))
+        let mirrors = Mirrors::new(folder, router.clone(), abort.clone());
+        let firewall = Arc::default();
+        Ok(Arc::new(Self { router, http, mirrors, resolver, firewall, connections, abort, budget }))
     }
 
     /// A sentence for the operator if new connections are reset.
@@ -130,6 +137,9 @@ impl Shared {
             return None;
         }
         let Ok(opening) = serde_json::from_slice::<Opening>(&opening) else {
+            if let Ok(opening) = serde_json::from_slice(&opening) {
+                return Box::pin(self.mirrors.serve_peer(incoming, opening)).await;
+            }
             return self.router.tunnel()?.serve_detour(incoming, &opening).await;
         };
         if opening.http.is_some() {

@@ -12,7 +12,7 @@
 //! - `connection` serves one connection: `router` finds its container, and `relay` moves its bytes;
 //! - `http` serves requests by host name, `certificates` keeps their files, and `traffic` counts
 //!   them;
-//! - `float` holds the floating address;
+//! - `float` holds the floating address, and `mirrors` carries the links of mirrored volumes;
 //! - `dns` answers and forwards queries, and `firewall` tests whether they can arrive;
 //! - `control` is the protocol of the unix socket, and `sender` sends routes by it;
 //! - `table`, `sites`, `affinity`, `sources`, `subnet` and `header` are pure;
@@ -37,6 +37,7 @@ mod header;
 mod host_routes;
 mod http;
 mod listeners;
+mod mirrors;
 mod netlink;
 mod nftables;
 mod port_users;
@@ -67,6 +68,7 @@ pub use dns::resolve;
 pub use error::Error;
 pub use host_routes::host_routes;
 pub use http::{LogLine, LogQuery, ask_up, read_access_log};
+pub use mirrors::MIRROR_LINKS;
 pub use port_users::before_process_id;
 pub use routes::*;
 pub use sender::RouteSender;

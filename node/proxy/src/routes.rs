@@ -36,6 +36,17 @@ pub struct Routes {
     /// The proxy may lead the ports of service addresses to another one, so that they stay free.
     pub frees_ports: bool,
     pub ingress: Ingress,
+    pub mirrors: MirrorRoutes,
+}
+
+/// The links of mirrored volumes. The keys are the ids of the mirrors' copies.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirrorRoutes {
+    /// For each home on this host: the node of its mirror, which must be among the peers.
+    pub mirrors: BTreeMap<u64, u64>,
+    /// For each mirror on this host: the node of its home. No other node reaches it.
+    pub homes: BTreeMap<u64, u64>,
 }
 
 impl Routes {
@@ -64,6 +75,7 @@ impl Routes {
             udp_ports: self.udp_ports.clone(),
             forwarding: self.forwarding.clone(),
             ingress: self.ingress.clone(),
+            mirrors: self.mirrors.clone(),
             ..*self
         }
     }

@@ -62,11 +62,7 @@ pub struct Options {
 pub async fn serve(options: Options, stop: CancellationToken) -> Result<(), Error> {
     let abort = stop.child_token();
     let _abort = abort.clone().drop_guard();
-    let shared = Shared::new(
-        sockets::raise_file_limit(),
-        options.folder.with_file_name(crate::caches::CACHE_SOCKET),
-        abort,
-    )?;
+    let shared = Shared::new(sockets::raise_file_limit(), &options.folder, abort)?;
     let Some(inheritance) = stop.run_until_cancelled(acquire(&options.folder)).await else { return Ok(()) };
     let (mut server, claim) = Server::new(options.folder.clone(), shared.clone(), inheritance?).await?;
     let tasks = Runtime::tasks();
@@ -393,6 +389,7 @@ impl Server {
             }
         }
         let mut problems = Vec::from_iter(self.tunnel.update(&list, &shared).await.err());
+        problems.extend(shared.mirrors.update(&list.routes.mirrors));
         let forwarded = self.forwarder.works();
         problems.extend(self.forwarder.set(&list.routes.forwarding, verifies).await.err());
         self.has_sockets &= forwarded == self.forwarder.works();
@@ -553,6 +550,7 @@ impl Server {
     async fn stop_listening(&mut self) {
         self.listeners.close().await;
         self.dns.retain(None).await;
+        self.shared.mirrors.close();
         self.shared.connections.close();
         self.shared.http.retire();
     }

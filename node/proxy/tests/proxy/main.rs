@@ -4,6 +4,7 @@ mod clients;
 mod detours;
 mod fixtures;
 mod lifecycle;
+mod mirrors;
 mod names;
 mod relaying;
 mod routing;

@@ -162,6 +162,7 @@ impl Hosting {
             is_transparent: self.parts.proxy.is_transparent,
             // The rules of nodes that share a host would lead to each other's listeners.
             frees_ports: default_ip.is_none(),
+            mirrors: proxy::MirrorRoutes::default(),
         }
     }
 

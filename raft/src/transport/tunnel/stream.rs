@@ -98,6 +98,11 @@ impl Incoming {
         Runtime::timeout(OPENING_TIMEOUT, self.0.reader.frame(OPENING_BYTES_MAX)).await?
     }
 
+    /// The node whose certificate the peer has shown.
+    pub fn node(&self) -> u64 {
+        self.0.link.node.0
+    }
+
     /// The peer, and the address that its packets come from.
     pub(super) fn origin(&self) -> (NodeId, SocketAddr) {
         (self.0.link.node, self.0.link.connection.remote_address())
