@@ -5,9 +5,8 @@ import os
 import shutil
 import subprocess
 
-from copies import MIB, Copy, Pair, until
-
 from checks import same, says
+from copies import MIB, Copy, Pair, until
 
 ROWS = "rows that were synced\n"
 
@@ -95,21 +94,24 @@ def check_senseless_orders_disturb_nothing(scene):
 def check_full_disks_are_named(scene):
     """longhorn#10718."""
     folder = scene.folder()
-    with small_disk(folder / "a", 1100) as first, small_disk(folder / "b", 640) as second:
-        with Pair(scene.longshore, folder, disks=[first, second]) as pair:
-            third = Copy(scene.longshore, 3, second / "copy-3", pair.home.links, folder / "copy-3.log")
-            says(third.create(pair.record).stderr, "needs 257 MiB more", "free some space")
-            same(sorted(os.listdir(second)), ["copy-2", "lost+found"])
+    with (
+        small_disk(folder / "a", 1100) as first,
+        small_disk(folder / "b", 640) as second,
+        Pair(scene.longshore, folder, disks=[first, second]) as pair,
+    ):
+        third = Copy(scene.longshore, 3, second / "copy-3", pair.home.links, folder / "copy-3.log")
+        says(third.create(pair.record).stderr, "needs 257 MiB more", "free some space")
+        same(sorted(os.listdir(second)), ["copy-2", "lost+found"])
 
-            says(pair.home.attempt({"grow": {"size": 1024 * MIB}})["refusal"], "cannot grow", "free some space")
-            pair.home.order({"grow": {"size": 512 * MIB}})
-            until("the mirror to refuse", lambda: pair.home.status()["trouble"] == {"refused": "no_space"})
+        says(pair.home.attempt({"grow": {"size": 1024 * MIB}})["refusal"], "cannot grow", "free some space")
+        pair.home.order({"grow": {"size": 512 * MIB}})
+        until("the mirror to refuse", lambda: pair.home.status()["trouble"] == {"refused": "no_space"})
 
-            # The image is preallocated, so a host that is full fails no write.
-            subprocess.run(["dd", "if=/dev/zero", f"of={first}/filler", "bs=1M"], capture_output=True)
-            (pair.home.files / "large").write_bytes(os.urandom(32 * MIB))
-            write_rows(pair.home)
-            says(pair.home.log.read_text(), "no room for the image")
+        # The image is preallocated, so a host that is full fails no write.
+        subprocess.run(["dd", "if=/dev/zero", f"of={first}/filler", "bs=1M"], capture_output=True)
+        (pair.home.files / "large").write_bytes(os.urandom(32 * MIB))
+        write_rows(pair.home)
+        says(pair.home.log.read_text(), "no room for the image")
 
 
 def check_deleted_image_is_named(scene):

@@ -2,8 +2,8 @@
 
 main.py LONGSHORE SUITE [CHECK...]
 
-A suite is a module in this folder: `serving`, `bad_input` or `power_cuts`. SEED chooses the random moments. KILLS and CUTS set the
-lengths of the two long checks.
+A suite is a module in this folder: `serving`, `linking`, `bad_input`, `power_cuts` or `speed`. SEED chooses the random moments.
+KILLS, CUTS and ROUNDS set the lengths of the long checks.
 """
 
 import importlib

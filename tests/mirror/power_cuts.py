@@ -7,8 +7,8 @@ import time
 from collections import Counter
 
 from copies import MIB, Pair, signal_all, until
-
 from lossy_disk import LossyDisk
+from proxies import Proxies
 from writers import KINDS, Writers
 
 IMAGE_BYTES = 512 * MIB
@@ -17,19 +17,18 @@ UNSYNCED_AGE_MAX_S = 2
 
 
 class Trial:
-    def __init__(self, pair, disks, writers, chance):
-        self.pair, self.writers, self.chance = pair, writers, chance
+    def __init__(self, pair, disks, proxies, writers, chance):
+        self.pair, self.proxies, self.writers, self.chance = pair, proxies, writers, chance
         self.disks = {pair.home: disks[0], pair.mirror: disks[1]}
         self.counts, self.oldest_lost_s = Counter(), 0.0
 
     def cut(self, *copies):
         """Returns the moment of the cut. The other host sees silence first, and not a closed connection."""
         processes = [process for copy in copies for process in copy.processes()]
-        cut_time = time.monotonic()
-        # The applications may sync until the last disk is frozen.
-        for copy in copies:
-            self.disks[copy].freeze()
+        cut_time = min([self.disks[copy].freeze() for copy in copies])
         signal_all(processes, signal.SIGSTOP)
+        for copy in copies:
+            self.proxies.kill(copy.number)
         if self.pair.home in copies:
             self.writers.kill()
         else:
@@ -46,6 +45,7 @@ class Trial:
 
     def power_on(self, copy):
         self.disks[copy].power_on()
+        self.proxies.start(copy.number)
         copy.start()
 
     def recover(self, cut_time):
@@ -111,17 +111,18 @@ def check_no_synced_write_is_lost(scene):
     for name in ("a", "b", "work"):
         (folder / name).mkdir()
     with (
-        Writers(folder / "work", os.environ.get("WRITERS", " ".join(KINDS)).split()) as writers,
+        Writers(folder / "work", KINDS) as writers,
         LossyDisk(folder / "a", DISK_BYTES, scene.seed) as first,
         LossyDisk(folder / "b", DISK_BYTES, scene.seed + 1) as second,
-        Pair(scene.longshore, folder, "automatic", [first.path, second.path], IMAGE_BYTES) as pair,
+        Proxies(scene.longshore, folder) as proxies,
+        Pair(scene.longshore, folder, "automatic", [first.path, second.path], IMAGE_BYTES, proxies.links) as pair,
     ):
         writers.set_up(pair.home.files)
         writers.start(pair.home.files)
-        trial = Trial(pair, [first, second], writers, random.Random(scene.seed))
+        trial = Trial(pair, [first, second], proxies, writers, random.Random(scene.seed))
         trial.run(cuts)
         writers.kill()
         writers.reap()
         pair.stop_and_compare()
-    assert "LONGSHORE_MEASURE" not in os.environ or trial.oldest_lost_s <= UNSYNCED_AGE_MAX_S, trial
+    assert trial.oldest_lost_s <= UNSYNCED_AGE_MAX_S, trial
     return f"{cuts} cuts: {trial}"

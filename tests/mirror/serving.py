@@ -1,5 +1,7 @@
 """The processes of a copy under load: kills, upgrades, stalls, ends and growth."""
 
+import contextlib
+import mmap
 import os
 import random
 import shutil
@@ -8,10 +10,9 @@ import subprocess
 import time
 from pathlib import Path
 
+from checks import same, says
 from copies import MIB, Pair, children_of, signal_all, until
 from load import Load
-
-from checks import same, says
 
 CHUNK = 64 << 10
 
@@ -86,10 +87,14 @@ def check_upgrade_keeps_the_mount(scene):
                 assert program.samefile(f"/proc/{copy.server()}/exe")
                 load.until_progress()
 
-            # A package that is removed, or half installed.
-            program.unlink()
-            os.kill(pair.home.server(), signal.SIGKILL)
-            load.until_progress()
+            # A package that is removed, or broken.
+            for script in (None, "exit 1", "exit 0"):
+                program.unlink(missing_ok=True)
+                if script:
+                    program.write_text(f"#!/bin/sh\n{script}\n")
+                    program.chmod(0o755)
+                os.kill(pair.home.server(), signal.SIGKILL)
+                load.until_progress()
         load.verify(pair.home.files)
         pair.stop_and_compare()
     return f"longest wait {load.longest_s():.2f} s"
@@ -200,6 +205,36 @@ def check_killed_keeper_leaves_nothing_hanging(scene):
         pair.home.mount()
         same((pair.home.files / "file").read_text(), "synced")
         pair.stop_and_compare()
+
+
+def check_killed_mounter_ends_the_mount(scene):
+    with Pair(scene.longshore, scene.folder()) as pair:
+        (pair.home.files / "file").write_text("unsynced")
+        (mounter,) = set(children_of(pair.home.keeper.pid)) - {pair.home.server()}
+        os.kill(mounter, signal.SIGKILL)
+        until("the unmount", lambda: not pair.home.files.exists())
+        says(pair.home.mount_outcome()["why"], "the process that syncs it has ended")
+        pair.home.stop()
+        pair.home.start()
+        pair.home.mount()
+        same((pair.home.files / "file").read_text(), "unsynced")
+
+
+def check_old_file_system_stays_cut_off_after_a_failover_and_back(scene):
+    """A container can hold on to it, and would write its stale metadata over the newer data."""
+    with Pair(scene.longshore, scene.folder()) as pair:
+        (pair.home.files / "file").write_bytes(bytes(4096))
+        subprocess.run(["sync", "--file-system", pair.home.files], check=True)
+        with open(pair.home.files / "file", "rb", 0, opener=lambda path, flags: os.open(path, flags | os.O_DIRECT)) as held:
+            pair.promote()
+            pair.reuse_old_home()
+            pair.until_in_sync()
+            pair.promote()
+            os.kill(pair.home.server(), signal.SIGKILL)
+            same(pair.home.mount_outcome()["state"], "failed")
+            with contextlib.suppress(OSError):
+                held.readinto(mmap.mmap(-1, 4096))
+                raise AssertionError("the old file system still reaches the image")
 
 
 def check_image_grows_on_both_hosts(scene):

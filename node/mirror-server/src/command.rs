@@ -8,8 +8,9 @@ use clap::{Args, Parser};
 use longshore_mirror::{CopyId, Record};
 
 use crate::error::Result;
+use crate::folder::MOUNT_POINT;
 use crate::space::GROUP_BYTES;
-use crate::{files, keeper, mounter, server};
+use crate::{ext4, files, keeper, mounter, server};
 
 /// The first argument of all these processes.
 pub const COMMAND: &str = "mirror";
@@ -42,6 +43,8 @@ enum Command {
     },
     #[command(hide = true)]
     Mounter(Settings),
+    #[command(hide = true)]
+    Unmounter(Settings),
 }
 
 /// What the keeper is started with, and passes on. A new server must accept those of an old keeper.
@@ -83,6 +86,7 @@ fn run(command: Command) -> Result<ExitCode> {
             return server::run(&settings.folder, &settings.links, &memory);
         }
         Command::Mounter(settings) => mounter::run(&settings)?,
+        Command::Unmounter(settings) => ext4::detach(&settings.folder.join(MOUNT_POINT)),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use longshore_mirror::{Record, Status};
+use longshore_mirror::{Contents, Record, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Context, Error, Result};
@@ -81,32 +81,48 @@ pub(crate) struct Report {
 
 /// The server's answer to an order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct Answer<R = Report> {
     /// Why the order was not carried out.
     pub(crate) refusal: Option<String>,
-    pub(crate) report: Report,
+    pub(crate) report: R,
+}
+
+/// What the mounter reads of a [`Report`]. It may be older than the server, so these fields stay.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Essentials {
+    pub(crate) flushes: u64,
+    pub(crate) status: EssentialStatus,
+}
+
+/// See [`Essentials`].
+#[derive(Debug, Deserialize)]
+pub(crate) struct EssentialStatus {
+    pub(crate) contents: Contents,
 }
 
 /// Gives an order to the server of a folder, and waits through its restarts. Only the keeper's own
 /// children may call this: they end with the keeper, and so cannot wait forever.
-pub(crate) fn call(folder: &Path, order: Order) -> Result<Report> {
+pub(crate) fn call(folder: &Path, order: Order) -> Result<Essentials> {
     let sockets = SocketFolder::open(folder).cannot(format_args!("open {}", folder.display()))?;
-    loop {
+    let line = loop {
         match exchange(&sockets, order) {
-            Ok(Answer { refusal: None, report }) => return Ok(report),
-            Ok(Answer { refusal: Some(why), .. }) => return Err(Error::new(why)),
-            Err(_) => std::thread::sleep(RETRY_PAUSE),
+            Ok(line) if line.ends_with('\n') => break line,
+            _ => std::thread::sleep(RETRY_PAUSE),
         }
+    };
+    match serde_json::from_str(&line).cannot("understand the server")? {
+        Answer { refusal: None, report } => Ok(report),
+        Answer { refusal: Some(why), .. } => Err(Error::new(why)),
     }
 }
 
-fn exchange(sockets: &SocketFolder, order: Order) -> io::Result<Answer> {
+fn exchange(sockets: &SocketFolder, order: Order) -> io::Result<String> {
     let mut stream = sockets.connect(CONTROL_SOCKET)?;
     stream.set_nonblocking(false)?;
     stream.write_all(&line_of(&order))?;
     let mut line = String::new();
     BufReader::new(stream.take(LINE_BYTES_MAX as u64)).read_line(&mut line)?;
-    Ok(serde_json::from_str(&line)?)
+    Ok(line)
 }
 
 pub(crate) fn line_of(message: &impl Serialize) -> Vec<u8> {

@@ -2,7 +2,7 @@
 //! for the server.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek, SeekFrom};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -28,6 +28,10 @@ const PROGRAM_FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
 const LOOP_ATTEMPTS: u32 = 64;
 /// Where the superblock has the two halves of its count of blocks.
 const BLOCK_COUNT_OFFSETS: [u64; 2] = [1024 + 0x4, 1024 + 0x150];
+const STATE_OFFSET: u64 = 1024 + 0x3A;
+const STATE_HAS_ERRORS: u8 = 2;
+/// A shell's exit code for a missing program.
+const EXIT_NOT_FOUND: i32 = 127;
 
 /// A loop device with the image as the server shows it.
 #[derive(Debug)]
@@ -57,6 +61,8 @@ impl LoopDevice {
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::BUSY) => {}
                 configured => {
                     configured.cannot("set up a loop device, which needs Linux 5.8")?;
+                    // A kernel can be set to mount no device that is open for writing.
+                    let device = File::open(format!("/dev/{name}")).cannot("open the loop device again")?;
                     return Ok(Self { name, device, backing });
                 }
             }
@@ -78,7 +84,12 @@ impl LoopDevice {
     }
 
     pub(crate) fn resize(&self) -> Result<()> {
-        self.image_size()?;
+        let size = self.image_size()?;
+        if (&self.device).seek(SeekFrom::End(0)).is_ok_and(|present| present == size) {
+            return Ok(());
+        }
+        // The kernel does not cache the answer to a `stat` if a write has ended meanwhile.
+        self.backing.set_len(size).cannot("pass the size of the image to the kernel")?;
         kernel::resize_loop_device(&self.device).cannot("resize the loop device")
     }
 
@@ -93,10 +104,18 @@ impl LoopDevice {
     }
 
     fn run(&self, program: &str, arguments: &[&str]) -> Result<()> {
-        let mut command = Command::new(program);
-        command.env("PATH", PROGRAM_FOLDERS).args(arguments).arg(self.path()).stdin(Stdio::null());
-        let ended = command.output().cannot(format_args!("run {program}"));
-        let output = ended.map_err(|error| error.hint("install the package e2fsprogs"))?;
+        // A stop sends its signal to all processes, and must not interrupt these programs.
+        let mut command = Command::new("/bin/sh");
+        command
+            .args(["-c", "trap '' TERM INT HUP; exec \"$@\"", "sh", program])
+            .args(arguments)
+            .arg(self.path());
+        let ended = command.env("PATH", PROGRAM_FOLDERS).stdin(Stdio::null()).output();
+        let output = ended.cannot(format_args!("run {program}"))?;
+
+        if output.status.code() == Some(EXIT_NOT_FOUND) {
+            return Err(Error::new(format!("{program} is missing")).hint("install the package e2fsprogs"));
+        }
         if !output.status.success() {
             let why = String::from_utf8_lossy(&output.stderr);
             return Err(Error::new(format!("{program} has failed: {:.1000}", why.trim())));
@@ -129,6 +148,12 @@ impl LoopDevice {
             self.device.read_exact_at(half, offset)?;
         }
         Ok(u64::from_le_bytes(blocks) * BLOCK_BYTES as u64)
+    }
+
+    /// Whether the superblock asks for `e2fsck`, as after an error or an interrupted `resize2fs`.
+    pub(crate) fn needs_repair(&self) -> bool {
+        let mut state = [0];
+        self.device.read_exact_at(&mut state, STATE_OFFSET).is_err() || state[0] & STATE_HAS_ERRORS != 0
     }
 
     /// How many errors the mounted file system has had in its life.

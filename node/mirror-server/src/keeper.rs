@@ -19,7 +19,10 @@ use crate::error::{Context, Error, Result};
 use crate::ext4::detach;
 use crate::folder::MOUNT_POINT;
 use crate::fuse;
-use crate::notes::{EXIT_OTHER_LAYOUT, EXIT_RESTART, KeeperNote, Line, Received, STOP_SIGNALS, ServerNote};
+use crate::log::{Entry, Log};
+use crate::notes::{
+    EXIT_FAILED_WRITE, EXIT_OTHER_LAYOUT, EXIT_RESTART, KeeperNote, Line, Received, STOP_SIGNALS, ServerNote,
+};
 
 /// Silence is counted in polls of this length, so a pause of the whole host does not count.
 const POLL: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
@@ -27,6 +30,8 @@ const POLL: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 const SILENT_POLLS_MAX: u32 = 10;
 /// How long a stop waits for the last user of the file system. Its requests fail afterwards.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same during the mount, which may be growing the file system. Cutting that off damages it.
+const MOUNTING_STOP_TIMEOUT: Duration = Duration::from_mins(10);
 /// A request that crashes every server would hang the file system forever. So the keeper gives up
 /// after this many crashes in a row, each within [`QUICK_CRASH`] of the start.
 const QUICK_CRASHES_MAX: u32 = 10;
@@ -39,6 +44,7 @@ struct Process {
     child: Child,
     line: Line,
     started: Instant,
+    has_spoken: bool,
 }
 
 impl Drop for Process {
@@ -61,6 +67,8 @@ struct Keeper {
     estate: Estate,
     server: Process,
     mounter: Option<Process>,
+    /// Children whose last act is an unmount, which may wait for the server.
+    leaving: Vec<Process>,
     mount: Mount,
     signals: UnixStream,
     stopping_since: Option<Instant>,
@@ -68,6 +76,7 @@ struct Keeper {
     quick_crashes: u32,
     /// The last line of the log about the copy.
     state: String,
+    log: Log,
 }
 
 /// Serves a copy until a signal or an order stops it.
@@ -92,12 +101,14 @@ pub(crate) fn run(settings: Settings) -> Result<()> {
         server: estate.start_server(&estate.program, &KeeperNote::default())?,
         estate,
         mounter: None,
+        leaving: Vec::new(),
         mount: Mount::Unmounted,
         signals,
         stopping_since: None,
         silent_polls: 0,
         quick_crashes: 0,
         state: String::new(),
+        log: Log::start(),
     };
     // The connection ends with the keeper and its server, so the unmount cannot wait for them.
     let ended = keeper.keep();
@@ -132,7 +143,7 @@ impl Estate {
         line.send(first_note);
         command.arg0(&self.program).args(self.settings.arguments());
         let child = command.stdin(input).stdout(output).spawn()?;
-        Ok(Process { child, line, started: Instant::now() })
+        Ok(Process { child, line, started: Instant::now(), has_spoken: false })
     }
 
     fn start_server(&self, program: &Path, note: &KeeperNote) -> Result<Process> {
@@ -152,6 +163,12 @@ impl Estate {
         command.args([COMMAND, "mounter"]);
         self.start(command, file_system.into(), &KeeperNote::default()).cannot("start the mounter")
     }
+
+    fn start_unmounter(&self) -> io::Result<Process> {
+        let mut command = Command::new(OWN_PROGRAM);
+        command.args([COMMAND, "unmounter"]);
+        self.start(command, Stdio::null(), &KeeperNote::default())
+    }
 }
 
 impl Keeper {
@@ -162,19 +179,25 @@ impl Keeper {
                 self.begin_stop();
             }
             self.hear_mounter();
+            self.leaving.retain_mut(|process| matches!(process.child.try_wait(), Ok(None)));
             if let Some(exit) = self.hear_server()? {
-                if exit.success() {
+                // A program that is half installed may end with 0, too.
+                if exit.success() && (self.stopping_since.is_some() || self.server.has_spoken) {
                     return Ok(());
                 }
                 self.replace_server(exit)?;
             }
 
-            if self.stopping_since.is_some_and(|since| since.elapsed() > STOP_TIMEOUT) {
-                let error = Error::new("the file system is still in use, and its requests fail from now on");
-                return Err(error.hint("no synced write is lost; stop its containers first next time"));
+            let timeout = if self.mount == Mount::Mounting { MOUNTING_STOP_TIMEOUT } else { STOP_TIMEOUT };
+            if self.stopping_since.is_some_and(|since| since.elapsed() > timeout) {
+                let why =
+                    "the file system has not ended: a container uses it, or a sync waits for the mirror";
+                return Err(
+                    Error::new(why).hint("its requests fail from now on, and no synced write is lost")
+                );
             }
             if self.silent_polls == SILENT_POLLS_MAX {
-                tracing::warn!("the server does not answer; replacing it");
+                self.log.write(Entry::Warning("the server does not answer; replacing it".to_owned()));
                 let _ = self.server.child.kill();
             }
         }
@@ -213,9 +236,13 @@ impl Keeper {
             return;
         }
         match &mount {
-            Mount::Failed { why } => tracing::error!("the file system is not usable: {why}"),
-            Mount::Mounted { cannot_grow: Some(why) } => tracing::warn!("{why}"),
-            Mount::Mounted { cannot_grow: None } => tracing::info!("the file system is mounted"),
+            Mount::Failed { why } => {
+                self.log.write(Entry::Error(format!("the file system is not usable: {why}")))
+            }
+            Mount::Mounted { cannot_grow: Some(why) } => self.log.write(Entry::Warning(why.clone())),
+            Mount::Mounted { cannot_grow: None } => {
+                self.log.write(Entry::Info("the file system is mounted".to_owned()))
+            }
             Mount::Unmounted | Mount::Mounting => {}
         }
         self.mount = mount;
@@ -230,8 +257,9 @@ impl Keeper {
             Received::End => return self.server.child.wait().map(Some).cannot("wait for the server"),
         };
         self.silent_polls = 0;
+        self.server.has_spoken = true;
         if note.state != self.state {
-            tracing::info!("{}", note.state);
+            self.log.write(Entry::Info(note.state.clone()));
             self.state = note.state;
         }
 
@@ -257,9 +285,10 @@ impl Keeper {
         match mounter.line.receive() {
             Received::Note(mount) => self.set_mount(mount),
             Received::Nothing => {}
-            // A mounter whose last act is an unmount may still wait for the server.
             Received::End => {
-                self.mounter = None;
+                // A mounter that was killed has left its mount.
+                self.leaving.extend(self.mounter.take());
+                self.leaving.extend(self.estate.start_unmounter());
                 if self.stopping_since.is_none() {
                     self.set_mount(Mount::Failed { why: "the process that syncs it has ended".to_owned() });
                 }
@@ -269,7 +298,12 @@ impl Keeper {
 
     fn replace_server(&mut self, exit: ExitStatus) -> Result<()> {
         let has_code = |code: u8| exit.code() == Some(code.into());
-        if has_code(1) {
+        if has_code(EXIT_FAILED_WRITE) {
+            let error = Error::new("a server was killed while the kernel gave it a write");
+            return Err(error.hint("no synced write is lost; mount the image again"));
+        }
+        // Once a file system depends on the server, an error counts as a crash.
+        if has_code(1) && self.mount == Mount::Unmounted {
             return Err(Error::new("the server has failed; its message is above"));
         }
         let is_crash = !has_code(EXIT_RESTART) && exit.signal() != Some(Signal::KILL.as_raw());
@@ -280,12 +314,14 @@ impl Keeper {
         }
 
         // After a downgrade, or if the installed program is broken, the keeper's own still works.
-        let is_unfit = has_code(EXIT_OTHER_LAYOUT) || self.quick_crashes > QUICK_CRASHES_MAX / 2;
+        let has_hung_at_start = self.silent_polls >= SILENT_POLLS_MAX && !self.server.has_spoken;
+        let is_unfit =
+            has_code(EXIT_OTHER_LAYOUT) || has_hung_at_start || self.quick_crashes > QUICK_CRASHES_MAX / 2;
         let program = if is_unfit { Path::new(OWN_PROGRAM) } else { &self.estate.program };
         self.server = self.estate.start_server(program, &self.note())?;
         self.silent_polls = 0;
         if !has_code(EXIT_RESTART) {
-            tracing::warn!("the server has ended with {exit}; another one goes on");
+            self.log.write(Entry::Warning(format!("the server has ended with {exit}; another one goes on")));
         }
         Ok(())
     }

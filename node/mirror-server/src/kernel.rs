@@ -90,17 +90,20 @@ pub(crate) fn configure_loop_device(device: &File, backing: &File) -> io::Result
         __reserved: [0; 8],
     };
     // SAFETY: `LOOP_CONFIGURE` reads a `loop_config`.
-    Ok(unsafe { rustix::ioctl::ioctl(device, Setter::<{ LOOP_CONFIGURE as Opcode }, _>::new(config))? })
+    unsafe { rustix::ioctl::ioctl(device, Setter::<{ LOOP_CONFIGURE as Opcode }, _>::new(config)) }
+        .map_err(io::Error::from)
 }
 
 /// Gives a loop device the size that the kernel has cached for its file.
 pub(crate) fn resize_loop_device(device: &File) -> io::Result<()> {
     // SAFETY: `LOOP_SET_CAPACITY` has no argument.
-    Ok(unsafe { rustix::ioctl::ioctl(device, NoArg::<{ LOOP_SET_CAPACITY as Opcode }>::new())? })
+    unsafe { rustix::ioctl::ioctl(device, NoArg::<{ LOOP_SET_CAPACITY as Opcode }>::new()) }
+        .map_err(io::Error::from)
 }
 
 /// Grows a mounted ext4 to this many blocks. Needs `CAP_SYS_RESOURCE`.
 pub(crate) fn resize_ext4(root: &File, blocks: u64) -> io::Result<()> {
     // SAFETY: `EXT4_IOC_RESIZE_FS` reads a `u64`.
-    Ok(unsafe { rustix::ioctl::ioctl(root, Setter::<{ EXT4_IOC_RESIZE_FS as Opcode }, u64>::new(blocks))? })
+    unsafe { rustix::ioctl::ioctl(root, Setter::<{ EXT4_IOC_RESIZE_FS as Opcode }, u64>::new(blocks)) }
+        .map_err(io::Error::from)
 }

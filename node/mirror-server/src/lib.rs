@@ -25,6 +25,7 @@ mod folder;
 mod fuse;
 mod keeper;
 mod kernel;
+mod log;
 mod mounter;
 mod notes;
 mod server;

@@ -1,6 +1,5 @@
 //! The mounter: it mounts the home's image, syncs it every second, and grows it.
 
-use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -46,7 +45,8 @@ impl Mounter<'_> {
         self.prepare()?;
         // This replays the journal, which `resize2fs` does not.
         let mut file_system = self.device.mount()?;
-        if !may_grow_while_mounted() && self.extend_device(&file_system).is_ok_and(|size| size.is_some()) {
+        let may_grow_unmounted = !may_grow_while_mounted() && !self.device.needs_repair();
+        if may_grow_unmounted && self.extend_device(&file_system).is_ok_and(|size| size.is_some()) {
             drop(file_system);
             self.device.grow_unmounted()?;
             file_system = self.device.mount()?;
@@ -117,12 +117,16 @@ impl Mounter<'_> {
     /// Grows the images, the loop device and ext4, in this order.
     fn grow(&self, file_system: &Ext4) -> Result<()> {
         let Some(size) = self.extend_device(file_system)? else { return Ok(()) };
-        match file_system.grow(size) {
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(Error::new(
-                "the file system is filling up, and grows only at its next mount: that lacks CAP_SYS_RESOURCE",
-            )),
-            grown => grown.cannot("grow the file system"),
+        if self.device.needs_repair() {
+            return Err(Error::new(
+                "the file system is filling up, and cannot grow until e2fsck has repaired it",
+            ));
         }
+        if !may_grow_while_mounted() {
+            let why = "the file system is filling up, and grows only at its next mount";
+            return Err(Error::new(why).hint("with CAP_SYS_RESOURCE it would grow now"));
+        }
+        file_system.grow(size).cannot("grow the file system")
     }
 
     /// Grows the images and the loop device if the file system is filling up, or a caller has grown

@@ -21,6 +21,9 @@ pub(crate) const STOP_SIGNALS: [i32; 3] = [SIGTERM, SIGINT, SIGHUP];
 pub(crate) const EXIT_OTHER_LAYOUT: u8 = 3;
 /// The exit code of a server that makes way for the installed program.
 pub(crate) const EXIT_RESTART: u8 = 4;
+/// The exit code of a server that has found a half copied write. ext4 has got an error for it, and
+/// must not go on.
+pub(crate) const EXIT_FAILED_WRITE: u8 = 5;
 
 /// From the server, after each change and every second.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +69,8 @@ impl Line {
     /// orderly end to it: systemd and terminals send them to all processes at once.
     pub(crate) fn to_keeper() -> io::Result<Self> {
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+        // A child that was started as `/proc/self/exe` would be called `exe`.
+        rustix::thread::set_name(c"longshore")?;
         for signal in STOP_SIGNALS {
             signal_hook::flag::register(signal, Default::default())?;
         }

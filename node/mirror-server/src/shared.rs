@@ -2,8 +2,8 @@
 //! and the dirty map. The keeper holds it, so it survives a crash or an upgrade of the server.
 //!
 //! The kernel hands out each request once. So the server reads it straight into this memory, and
-//! reads no other one until it has answered. A successor repeats the request that it finds. That is
-//! harmless even if it was answered, since no later write has begun.
+//! reads no other one until it has answered, or has listed it as a waiting flush. A successor repeats
+//! the request that it finds. That is harmless even if it was answered: no later write has begun.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -32,7 +32,9 @@ const SENTINEL: std::ops::Range<usize> = 16..16 + SENTINEL_BYTES;
 /// 1: the buffer was prepared, and has nothing or the last request.
 const IS_ARMED: usize = 0;
 const FLUSH_COUNT: usize = 1;
-const WAITING_FLUSHES: usize = 2;
+const IS_CUT_OFF: usize = 2;
+const WANTS_MOUNT: usize = 3;
+const WAITING_FLUSHES: usize = 4;
 const DIRTY_MAP: usize = WAITING_FLUSHES + FLUSHES_MAX;
 
 /// The requests that the kernel has handed out, and the server has not answered.
@@ -135,6 +137,24 @@ impl Journal {
     pub(crate) fn remove_flush(&self, unique: u64) {
         let slots = self.flush_slots().iter().filter(|slot| slot.load(SeqCst) == unique);
         slots.for_each(|slot| slot.store(0, SeqCst));
+    }
+
+    /// Whether the image may have changed behind the file system's back. That is final.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.words[IS_CUT_OFF].load(SeqCst) == 1
+    }
+
+    pub(crate) fn cut_off(&self) {
+        self.words[IS_CUT_OFF].store(1, SeqCst);
+    }
+
+    /// Whether a caller has ordered a mount.
+    pub(crate) fn wants_mount(&self) -> bool {
+        self.words[WANTS_MOUNT].load(SeqCst) == 1
+    }
+
+    pub(crate) fn want_mount(&self) {
+        self.words[WANTS_MOUNT].store(1, SeqCst);
     }
 
     /// How many flushes the kernel has sent.

@@ -50,6 +50,7 @@ mod load;
 mod log_size;
 mod manual;
 mod metrics;
+mod mirror;
 mod offsite;
 mod old_data_dirs;
 mod operations;

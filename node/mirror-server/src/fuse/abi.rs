@@ -7,6 +7,7 @@ pub(super) const MINOR: u32 = 31;
 
 pub(super) const FORGET: u32 = 2;
 pub(super) const GETATTR: u32 = 3;
+pub(super) const SETATTR: u32 = 4;
 pub(super) const OPEN: u32 = 14;
 pub(super) const READ: u32 = 15;
 pub(super) const WRITE: u32 = 16;

@@ -13,7 +13,7 @@ use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags};
 use zerocopy::{FromBytes, IntoBytes};
 
 use self::abi::Head;
-use crate::error::{Context, Error, Result};
+use crate::error::{Context, Result};
 use crate::shared::{HEAD_BYTES, Journal};
 
 /// A regular file for its owner alone.
@@ -78,31 +78,35 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    /// Takes over a connection, and finishes what an earlier server has left.
-    pub(crate) fn resume(file: File, journal: Journal, replica: &mut Replica) -> Result<Self> {
+    /// Takes over a connection, and finishes what an earlier server has left. `None`: that server
+    /// was killed while the kernel gave it a write, which has then failed.
+    pub(crate) fn resume(file: File, journal: Journal, replica: &mut Replica) -> Result<Option<Self>> {
         let waiting = |unique| WaitingFlush { unique, ticket: replica.flush().ok() };
         let flushes = journal.waiting_flushes().map(waiting).collect();
         let mut device = Self { file, journal, flushes, connection: Connection::NotMounted };
 
         let head = device.head();
         if device.journal.is_armed() && head.len != 0 {
-            // ext4 has got an error for that request, so it must not go on.
             if !device.journal.has_whole_request(head.len as usize) {
-                let error = Error::new("the last server was killed while the kernel gave it a write");
-                return Err(error.hint("no synced write is lost; mount the image again"));
+                return Ok(None);
             }
             device.carry_out(replica)?;
         }
         device.journal.arm();
-        Ok(device)
+        Ok(Some(device))
     }
 
     pub(crate) fn connection(&self) -> Connection {
         self.connection
     }
 
-    pub(crate) fn flush_count(&self) -> u64 {
-        self.journal.flush_count()
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// Whether a file system has used the connection. Each mount begins with a flush.
+    pub(crate) fn was_mounted(&self) -> bool {
+        self.journal.flush_count() > 0
     }
 
     /// The descriptor to poll, if a request can come and be taken.
@@ -160,6 +164,9 @@ impl Device {
         let length = size as usize;
 
         match opcode {
+            abi::READ | abi::WRITE | abi::FSYNC if self.journal.is_cut_off() => {
+                reply(&self.file, unique, Err(Errno::IO))
+            }
             abi::READ if length <= WRITE_BYTES_MAX => {
                 let data = self.journal.data(length);
                 let read = blocks::read(replica, offset, data).map_err(|_| Errno::IO);
@@ -181,7 +188,8 @@ impl Device {
             }
 
             abi::INIT => answer(init().as_bytes()),
-            abi::GETATTR => answer(attributes(replica.status().size).as_bytes()),
+            // Setting the size changes nothing, but makes the kernel take over the present one.
+            abi::GETATTR | abi::SETATTR => answer(attributes(replica.status().size).as_bytes()),
             abi::OPEN => {
                 answer(abi::OpenOut { open_flags: abi::FOPEN_DIRECT_IO, ..Default::default() }.as_bytes())
             }

@@ -1,14 +1,14 @@
 //! The connections to the control socket. No caller can make the server wait.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::io::{ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use rustix::event::{PollFd, PollFlags};
 
 use crate::control::{Answer, LINE_BYTES_MAX, Order, line_of};
-use crate::folder::{CONTROL_SOCKET, SocketFolder};
+use crate::folder::{CONTROL_SOCKET, Listener};
 
 /// Callers that have not finished their order. A further one displaces the oldest.
 const CALLERS_MAX: usize = 16;
@@ -41,26 +41,23 @@ impl Caller {
 /// The control socket.
 #[derive(Debug)]
 pub(super) struct Callers {
-    listener: UnixListener,
+    pub(super) listener: Listener,
     waiting: VecDeque<Caller>,
 }
 
 impl Callers {
-    pub(super) fn listen(folder: &Path) -> io::Result<Self> {
-        let listener = SocketFolder::open(folder)?.listen(CONTROL_SOCKET)?;
-        Ok(Self { listener, waiting: VecDeque::new() })
+    pub(super) fn new(folder: &Path) -> Self {
+        Self { listener: Listener::new(folder, CONTROL_SOCKET.to_owned()), waiting: VecDeque::new() }
     }
 
     pub(super) fn to_poll(&self) -> impl Iterator<Item = PollFd<'_>> {
         let streams = self.waiting.iter().map(|caller| PollFd::new(&caller.stream, PollFlags::IN));
-        std::iter::once(PollFd::new(&self.listener, PollFlags::IN)).chain(streams)
+        streams.chain(self.listener.to_poll())
     }
 
     /// A caller that has finished its order.
     pub(super) fn next(&mut self) -> Option<Caller> {
-        if let Ok((stream, _)) = self.listener.accept()
-            && stream.set_nonblocking(true).is_ok()
-        {
+        if let Some(stream) = self.listener.accept() {
             if self.waiting.len() == CALLERS_MAX {
                 self.waiting.pop_front();
             }

@@ -4,13 +4,13 @@
 //! mirror at that copy's name in the same folder, where a relay to the other host listens.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use longshore_mirror::{Channel, CopyId, LinkId, Replica};
 use rustix::event::{PollFd, PollFlags};
 
-use crate::folder::SocketFolder;
+use crate::folder::{Listener, SocketFolder};
 
 #[derive(Debug)]
 struct Link {
@@ -23,8 +23,7 @@ struct Link {
 /// The connections of one replica.
 #[derive(Debug)]
 pub(super) struct Links {
-    folder: SocketFolder,
-    listener: UnixListener,
+    pub(super) listener: Listener,
     open: Vec<Link>,
 }
 
@@ -38,11 +37,7 @@ fn is_passing(error: &io::Error) -> bool {
 
 impl Link {
     fn read_into(&mut self, channel: &mut Channel) {
-        let room = channel.incoming();
-        if room.is_empty() {
-            return;
-        }
-        match self.stream.read(room) {
+        match self.stream.read(channel.incoming()) {
             Ok(bytes @ 1..) => channel.note_received(bytes),
             Err(error) if is_passing(&error) => {}
             Ok(0) | Err(_) => self.has_ended = true,
@@ -61,10 +56,8 @@ impl Link {
 }
 
 impl Links {
-    pub(super) fn listen(folder: &Path, copy: CopyId) -> io::Result<Self> {
-        let folder = SocketFolder::open(folder)?;
-        let listener = folder.listen(&socket_name(copy))?;
-        Ok(Self { folder, listener, open: Vec::new() })
+    pub(super) fn new(folder: &Path, copy: CopyId) -> Self {
+        Self { listener: Listener::new(folder, socket_name(copy)), open: Vec::new() }
     }
 
     /// Closes the connections of links that have ended, and opens the one that the replica wants.
@@ -75,35 +68,39 @@ impl Links {
         self.open.retain(|link| replica.channel(link.id).is_some());
 
         if let Some((id, mirror)) = replica.dial() {
-            match self.folder.connect(&socket_name(mirror.copy)) {
+            let folder = SocketFolder::open(self.listener.folder());
+            match folder.and_then(|folder| folder.connect(&socket_name(mirror.copy))) {
                 Ok(stream) => self.open.push(Link { id, stream, has_ended: false }),
                 Err(_) => replica.disconnect(id),
             }
         }
     }
 
-    /// The listener, and then each connection.
+    /// Each connection, and then the listener.
     pub(super) fn to_poll(&self, replica: &mut Replica) -> impl Iterator<Item = PollFd<'_>> {
         let connections = self.open.iter().map(|link| {
-            let mut flags = PollFlags::IN;
-            flags.set(PollFlags::OUT, replica.channel(link.id).is_some_and(|it| !it.outgoing().is_empty()));
+            let mut flags = PollFlags::empty();
+            if let Some(channel) = replica.channel(link.id) {
+                flags.set(PollFlags::IN, !channel.incoming().is_empty());
+                flags.set(PollFlags::OUT, !channel.outgoing().is_empty());
+            }
             PollFd::new(&link.stream, flags)
         });
-        std::iter::once(PollFd::new(&self.listener, PollFlags::IN)).chain(connections)
+        connections.chain(self.listener.to_poll())
     }
 
     /// Reads what has arrived. `ready` has the results for [`Self::to_poll`].
     pub(super) fn receive(&mut self, replica: &mut Replica, ready: &[PollFlags]) {
-        let is_readable = |flags: &PollFlags| !flags.difference(PollFlags::OUT).is_empty();
-        for (link, _) in self.open.iter_mut().zip(&ready[1..]).filter(|(_, flags)| is_readable(flags)) {
-            if let Some(channel) = replica.channel(link.id) {
-                link.read_into(channel);
+        let (connections, listener) = ready.split_at(self.open.len());
+        for (link, flags) in self.open.iter_mut().zip(connections) {
+            match replica.channel(link.id) {
+                Some(channel) if flags.contains(PollFlags::IN) => link.read_into(channel),
+                _ => link.has_ended |= flags.intersects(PollFlags::HUP | PollFlags::ERR),
             }
         }
 
-        if is_readable(&ready[0])
-            && let Ok((stream, _)) = self.listener.accept()
-            && stream.set_nonblocking(true).is_ok()
+        if listener.iter().any(|flags| !flags.is_empty())
+            && let Some(stream) = self.listener.accept()
         {
             self.open.push(Link { id: replica.accept(), stream, has_ended: false });
         }

@@ -24,7 +24,9 @@ use crate::control::{Answer, Mount, Order, Report};
 use crate::error::{Context, Error, Result};
 use crate::files::Files;
 use crate::fuse::{Connection, Device};
-use crate::notes::{EXIT_OTHER_LAYOUT, EXIT_RESTART, KeeperNote, Line, Received, ServerNote};
+use crate::notes::{
+    EXIT_FAILED_WRITE, EXIT_OTHER_LAYOUT, EXIT_RESTART, KeeperNote, Line, Received, ServerNote,
+};
 use crate::shared;
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
@@ -46,7 +48,6 @@ struct Ready {
 /// What callers and the keeper have asked for.
 #[derive(Default)]
 struct Wishes {
-    mount: bool,
     restart: bool,
     stop: bool,
 }
@@ -89,11 +90,14 @@ pub(crate) fn run(folder: &Path, links: &Path, memory: &Path) -> Result<ExitCode
         .map_err(|error| Error::new(format!("cannot open the copy {}: {error}", folder.display())))?;
     let fuse = std::io::stdin().as_fd().try_clone_to_owned().cannot("take over /dev/fuse")?;
 
+    let Some(device) = Device::resume(fuse.into(), journal, &mut replica)? else {
+        return Ok(EXIT_FAILED_WRITE.into());
+    };
+
     let mut server = Server {
-        device: Device::resume(fuse.into(), journal, &mut replica)?,
-        links: Links::listen(links, replica.status().copy)
-            .cannot(format_args!("listen in {}", links.display()))?,
-        callers: Callers::listen(folder).cannot(format_args!("listen in {}", folder.display()))?,
+        device,
+        links: Links::new(links, replica.status().copy),
+        callers: Callers::new(folder),
         replica,
         keeper,
         mount: Mount::Unmounted,
@@ -104,11 +108,19 @@ pub(crate) fn run(folder: &Path, links: &Path, memory: &Path) -> Result<ExitCode
         settling_since: None,
         is_memory_locked: locked.is_ok(),
     };
+    let listening = server.listen();
+    if !server.device.was_mounted() {
+        listening?;
+    }
     server.take_notes()?;
     server.serve()
 }
 
 impl Server {
+    fn listen(&mut self) -> Result<()> {
+        self.links.listener.listen().and(self.callers.listener.listen())
+    }
+
     fn serve(mut self) -> Result<ExitCode> {
         let mut has_more = true;
         loop {
@@ -127,7 +139,7 @@ impl Server {
             }
             has_more = self.work()?;
             if Instant::now() >= self.next_tick {
-                self.tick()?;
+                self.tick();
                 has_more = true;
             }
 
@@ -191,12 +203,21 @@ impl Server {
         }
     }
 
-    fn tick(&mut self) -> Result<()> {
+    fn tick(&mut self) {
         self.replica.tick(unix_ms());
         // Ticks that a stall has swallowed are not made up for.
         self.next_tick = Instant::now() + TICK;
+        let _ = self.listen();
         self.tell_keeper();
-        Ok(())
+    }
+
+    /// A file system has cached what it has read. Once its copy has stopped being a usable home,
+    /// it must never write again, even if an order makes that copy the home once more.
+    fn cut_off_if_stale(&self) {
+        let status = self.replica.status();
+        if self.device.was_mounted() && (status.role != Role::Home || status.doubt.is_some()) {
+            self.device.journal().cut_off();
+        }
     }
 
     fn take_notes(&mut self) -> Result<()> {
@@ -214,10 +235,11 @@ impl Server {
     }
 
     fn tell_keeper(&mut self) {
+        self.cut_off_if_stale();
         let status = self.replica.status();
         let note = ServerNote {
-            should_mount: self.wishes.mount && status.may_mount && !self.wishes.stop,
-            should_unmount: status.role != Role::Home || status.doubt.is_some(),
+            should_mount: self.device.journal().wants_mount() && status.may_mount && !self.wishes.stop,
+            should_unmount: self.device.journal().is_cut_off(),
             wants_stop: self.wishes.stop,
             state: words::state_of(&status),
         };
@@ -239,6 +261,7 @@ impl Server {
 
     fn serve_caller(&mut self) {
         let Some(caller) = self.callers.next() else { return };
+        self.cut_off_if_stale();
         let refusal = caller.order().and_then(|order| self.obey(order)).err();
         self.tell_keeper();
         caller.answer(&Answer { refusal, report: self.report() });
@@ -249,7 +272,7 @@ impl Server {
         match order {
             Order::Look => {}
             Order::Observe(record) => replica.observe(record),
-            Order::Mount => self.wishes.mount = true,
+            Order::Mount => self.device.journal().want_mount(),
             Order::Seal { version } => {
                 replica.seal(version).map_err(|why| format!("this copy cannot be promoted: {why}"))?;
             }
@@ -272,9 +295,9 @@ impl Server {
             process: std::process::id(),
             status: self.replica.status(),
             mount: self.mount.clone(),
-            wants_mount: self.wishes.mount,
+            wants_mount: self.device.journal().wants_mount(),
             wants_stop: self.wishes.stop,
-            flushes: self.device.flush_count(),
+            flushes: self.device.journal().flush_count(),
             is_io_flusher: rustix::process::is_io_flusher().unwrap_or(false),
             is_memory_locked: self.is_memory_locked,
         }

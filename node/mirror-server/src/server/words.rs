@@ -11,7 +11,10 @@ pub(super) fn state_of(status: &Status) -> String {
         (Role::Home, _) if status.contents == Contents::Incomplete => {
             "this copy is incomplete, and cannot be mounted"
         }
-        (Role::Home, Progress::Mirrored) => "mirrored",
+        (Role::Home, Progress::Mirrored) => match status.trouble {
+            Some(trouble) => return format!("syncs wait for the mirror: {trouble}"),
+            None => "mirrored",
+        },
         (Role::Home, Progress::Comparing { .. }) => "comparing the image with its mirror",
         (Role::Home, Progress::CatchingUp { .. }) => "the mirror is catching up",
         (Role::Home, _) => match status.trouble {

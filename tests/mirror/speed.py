@@ -1,0 +1,123 @@
+"""What a mirror costs: time beside a plain folder, and memory. Both copies and both proxies share this machine."""
+
+import contextlib
+import glob
+import os
+import re
+import statistics
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from copies import MIB, Pair, until
+from proxies import Proxies
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "bench"))
+
+from ratios import record  # noqa: E402
+
+ROUNDS = int(os.environ.get("ROUNDS", 5))
+PGBENCH_S = 5
+FILE_BYTES = 512 * MIB
+# PostgreSQL refuses to run as root. In a user namespace it has another name, and can still reach root's folders.
+AS_USER = ("unshare", "--map-user=nobody")
+
+
+def postgres(program, *arguments):
+    path = max(glob.glob(f"/usr/lib/postgresql/*/bin/{program}"))
+    return subprocess.run([*AS_USER, path, *map(str, arguments)], capture_output=True, text=True, check=True).stdout
+
+
+@contextlib.contextmanager
+def server(data, sockets, port, *settings):
+    options = " ".join(["-c listen_addresses=", f"-k {sockets} -p {port}", *(f"-c {it}" for it in settings)])
+    postgres("pg_ctl", "start", "-D", data, "-o", options, "-l", sockets / f"postgres-{port}.log")
+    try:
+        yield ["-h", sockets, "-p", port, "-U", "bench"]
+    finally:
+        postgres("pg_ctl", "stop", "-D", data, "-m", "immediate")
+
+
+@contextlib.contextmanager
+def database(data, sockets, port, has_standby=False):
+    postgres("initdb", "--username=bench", "--auth=trust", "--no-sync", data)
+    settings = ["synchronous_standby_names=walreceiver"] if has_standby else []
+    with server(data, sockets, port, *settings) as address, contextlib.ExitStack() as stack:
+        if has_standby:
+            postgres("pg_basebackup", *address, "-R", "-c", "fast", "-D", standby := data.with_name("standby"))
+            stack.enter_context(server(standby, sockets, port + 1))
+        postgres("pgbench", *address, "--initialize", "--scale=10", "postgres")
+        postgres("psql", *address, "-c", "checkpoint", "postgres")
+        yield address
+
+
+def transactions_per_s(address, clients):
+    printed = postgres("pgbench", *address, f"--client={clients}", f"--time={PGBENCH_S}", "postgres")
+    return float(re.search(r"tps = ([\d.]+)", printed)[1])
+
+
+def mib_per_s(*arguments):
+    began = time.monotonic()
+    subprocess.run(["dd", "bs=1M", f"count={FILE_BYTES // MIB}", "status=none", *arguments], check=True)
+    return FILE_BYTES / MIB / (time.monotonic() - began)
+
+
+def interleaved(pair, measure, subjects):
+    """A round counts only if the mirror has been in sync throughout."""
+    rounds = []
+    for number in range(ROUNDS):
+        pair.until_in_sync()
+        version, order = pair.record["version"], subjects[:: 1 if number % 2 else -1]
+        figures = [measure(subject) for subject in order]
+        assert pair.record["version"] == version, "the mirror has fallen behind"
+        rounds.append([figures[order.index(subject)] for subject in subjects])
+    return rounds
+
+
+def check_speed(scene):
+    folder = scene.folder()
+    (plain := folder / "plain").mkdir()
+    with (
+        Proxies(scene.longshore, folder) as proxies,
+        Pair(scene.longshore, folder, size=3072 * MIB, links=proxies.links) as pair,
+    ):
+        met = []
+        with (
+            database(pair.home.files / "data", folder, 5000) as mirrored,
+            database(plain / "data", folder, 5002) as alone,
+            database(plain / "primary", folder, 5004, has_standby=True) as replicated,
+        ):
+            for clients, target in ((1, 0.35), (8, 0.4)):
+                rounds = interleaved(pair, lambda it, n=clients: transactions_per_s(it, n), [mirrored, alone, replicated])
+                met.append(record(f"mirror: pgbench, {clients} at a time", "plain folder", "tps", rounds, target))
+                ratios = [it[0] / it[2] for it in rounds]
+                print(f"  beside synchronous replication: {statistics.median(it[2] for it in rounds):.0f} tps,", end=" ")
+                print(f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+
+        files = [pair.home.files / "file", plain / "file"]
+        rounds = interleaved(pair, lambda it: mib_per_s("if=/dev/zero", f"of={it}", "conv=fsync"), files)
+        met.append(record("mirror: sequential writes", "plain folder", "MiB/s", rounds, 0.35))
+        rounds = interleaved(pair, lambda it: statistics.median(mib_per_s(f"if={it}", "of=/dev/null") for _ in range(9)), files)
+        met.append(record("mirror: cached reads", "plain folder", "MiB/s", rounds, 0.95))
+    assert all(met), "a target is missed"
+
+
+def memory_mib(copy):
+    """The proportional share: the processes map the same program."""
+    rollups = [Path(f"/proc/{process}/smaps_rollup").read_text() for process in copy.processes()]
+    return sum(int(re.search(r"Pss:\s*(\d+)", it)[1]) for it in rollups) / 1024
+
+
+def check_memory(scene):
+    lines, figures = [], []
+    for image_mib, data_mib in ((512, 200), (5120, 2000)):
+        with Pair(scene.longshore, scene.folder(), size=image_mib * MIB) as pair:
+            filled = ["dd", "if=/dev/urandom", f"of={pair.home.files}/data", "bs=1M", f"count={data_mib}", "conv=fsync"]
+            subprocess.run(filled, check=True, capture_output=True)
+            flushes = pair.home.look()["flushes"]
+            until("some idle seconds", lambda pair=pair, seen=flushes: pair.home.look()["flushes"] > seen + 3)
+            figures += [memory_mib(pair.home), memory_mib(pair.mirror)]
+            lines.append(f"{data_mib} MiB of data: home {figures[-2]:.1f} MiB, mirror {figures[-1]:.1f} MiB")
+    assert max(figures) <= 24, lines
+    return "; ".join(lines)

@@ -1,0 +1,33 @@
+//! The processes of a mirrored image on this machine's kernel: the checks of `tests/mirror`, and of
+//! the disks that judge them.
+
+use longshore_tests::suites::run_suite;
+use longshore_tests::tools::{Tool, have};
+
+#[test]
+fn lossy_disk_finds_a_writer_that_does_not_sync() {
+    if have(Tool::Root) {
+        run_suite("power", &["disk", "3", "quick"]);
+    }
+}
+
+#[test]
+fn image_is_served_through_kills_upgrades_and_failovers() {
+    if have(Tool::Root) {
+        run_suite("mirror", &["serving", "failover", "killed", "upgrade", "orderly", "last_user", "grows"]);
+    }
+}
+
+#[test]
+fn copies_reach_each_other_through_proxies() {
+    if have(Tool::Root) {
+        run_suite("mirror", &["linking", "proxies"]);
+    }
+}
+
+#[test]
+fn damaged_copies_are_named_and_not_promoted() {
+    if have(Tool::Root) {
+        run_suite("mirror", &["bad_input"]);
+    }
+}
