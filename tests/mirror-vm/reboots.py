@@ -72,11 +72,12 @@ class Reboots:
 
     def without_mirror_and_log(self):
         """The node stops before the keeper. If the mirror dies then, nothing can commit `Behind`, and no flush returns."""
+        # Not even SIGKILL ends a writer that waits for a flush. systemd waits four times this long before it stops the keeper.
+        for writer in self.writers:
+            writer.settings.append("TimeoutStopSec=3")
         self.write()
         self.image.has_majority = False
         self.image.mirror.guest.cut_power()
-        for writer in self.writers:
-            self.guest.run("systemctl", "kill", "--signal=KILL", writer.unit)
         self.reboot("mirror dead, no majority", is_mirror_dead=True)
         self.give_up_unsynced_writes()
 
@@ -100,12 +101,12 @@ def run(system, options):
         reboots = Reboots(image)
         reboots.with_mirror("writers not ordered", is_ordered=False)
         reboots.after_kill()
-        reboots.without_mirror_and_log()
         for number in range(1, (options.count or REBOOTS) + 1):
             if number % DEAD_EVERY == 2:
                 reboots.with_dead_mirror()
             else:
                 reboots.with_mirror()
+        reboots.without_mirror_and_log()
 
         for writer in reboots.writers:
             writer.verify()
