@@ -173,6 +173,8 @@ class MariaDb(SqlServer):
             "--no-defaults",
             f"--datadir={self.data}",
             f"--tmpdir={self.work}",
+            # 10.11.14 does not repair a torn first page of a table's own file, although its doublewrite buffer has that page.
+            "--innodb-file-per-table=0",
             "--innodb-buffer-pool-size=16M",
             "--innodb-log-file-size=8M",
             "--innodb-log-buffer-size=2M",
