@@ -1,6 +1,7 @@
 """The file system grows by itself under a writer, also without the mirror, and after a host was full."""
 
 import contextlib
+import re
 
 from guests import MIB, report, two_guests, until
 from images import Image, stop_and_compare
@@ -15,6 +16,8 @@ LOAD = Load("synced", block_bytes=256 << 10, slots=96, pause_s=0.1)
 BUSY_LOAD = Load("direct", block_bytes=4 << 10, slots=1 << 20, pause_s=0)
 HEADROOM = 8 * MIB
 HOST_FREE = 16 * MIB
+# From the keeper, and from ext4.
+FAILURE = "cannot grow|resize aborted"
 
 
 def leave_free(guest, folder, name, free):
@@ -102,10 +105,10 @@ def run(system, _options):
         growth.with_mirror()
         growth.without_mirror()
         growth.with_full_mirror()
+        complaints = [line for line in image.home.guest.log_since().splitlines() if re.search(FAILURE, line)]
+        assert not complaints, f"growth has failed although the home had room: {complaints}"
         growth.with_full_home()
         for writer in growth.writers:
             writer.verify()
         stop_and_compare(image)
         report("all data is whole, the copies are equal, and e2fsck finds nothing")
-        failures = image.home.guest.log_since().count("resize aborted")
-        assert not failures, f"ext4 was told {failures} times to grow beyond its loop device"

@@ -10,10 +10,10 @@ from writers import Load, Writer
 
 MEMORY_MIB = 320
 IMAGE_BYTES = 768 * MIB
-# The buffered writers outrun the disk, so the page cache stays full of dirty pages.
-DISK_LIMIT = "throttling.bps-write=4000000"
+# Writers that outrun the disk would keep the mirror behind for good, and the guests would no longer wait for each other.
+DISK_LIMIT = "throttling.bps-write=16000000"
 SYNCED = Load("synced", block_bytes=8 << 10, slots=1024, pause_s=0.2)
-BUFFERED = Load("buffered", block_bytes=256 << 10, slots=800, pause_s=0.1)
+BUFFERED = Load("buffered", block_bytes=256 << 10, slots=800, pause_s=0.25)
 # The kernel must kill the hogs, and not the writers.
 SPARED = "OOMScoreAdjust=-900"
 HOGS = {
@@ -21,6 +21,7 @@ HOGS = {
     "hog": ["RestartSec=5"],
 }
 REPORT_EVERY_S = 300
+IN_SYNC_MIN = 0.25
 
 
 class Host:
@@ -35,6 +36,8 @@ class Host:
             Writer(image.home, "buffered-in-cgroup", 4, BUFFERED, [SPARED, "MemoryMax=48M"]),
         ]
         self.writers = [self.synced, *self.buffered]
+        self.looks = 0
+        self.looks_in_sync = 0
 
     def start(self):
         # The list of all tasks at each OOM kill would keep the serial console busy.
@@ -46,6 +49,8 @@ class Host:
             self.guest.start_unit(name, common + settings, "python3", "-IS", "/guest/hog.py")
 
     def watch(self):
+        self.looks += 1
+        self.looks_in_sync += self.image.record["in_sync"]
         self.synced.require_progress()
         for writer in self.writers:
             writer.require_no_fault()
@@ -55,6 +60,9 @@ class Host:
         log = self.guest.log_since()
         return log.count("Out of memory: Killed process"), log.count("cgroup out of memory: Killed process")
 
+    def share_in_sync(self):
+        return self.looks_in_sync / max(1, self.looks)
+
     def report(self):
         global_kills, cgroup_kills = self.oom_kills()
         written = sum(writer.last for writer in self.buffered) * BUFFERED.block_bytes // MIB
@@ -62,7 +70,8 @@ class Host:
         report(
             f"{self.guest}: longest stall {self.synced.longest_stall_s:.1f} s, {self.synced.last} synced writes, "
             f"{written} MiB buffered, {global_kills} + {cgroup_kills} OOM kills (guest + cgroup), "
-            f"its mirror fell behind {self.image.times_behind} times, {replaced} servers replaced"
+            f"its mirror fell behind {self.image.times_behind} times and was in sync {self.share_in_sync():.0%} of the time, "
+            f"{replaced} servers replaced"
         )
 
     def finish(self):
@@ -74,6 +83,7 @@ class Host:
         victims = set(re.findall(r"Killed process \d+ \((.*?)\)", self.guest.log_since()))
         assert "longshore" not in victims, victims
         assert all(self.oom_kills()), f"{self.guest} has not run out of memory in both ways; run longer"
+        assert self.share_in_sync() >= IN_SYNC_MIN, f"{self.guest} has hardly waited for its mirror, so the run shows little"
 
 
 def keep_under_pressure(hosts, seconds):
