@@ -1,19 +1,16 @@
 //! The arguments of `longshore mirror`. It is for the node, not for people, and may change.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, Parser};
+use clap::Parser;
 use longshore_mirror::{CopyId, Record};
 
 use crate::error::Result;
 use crate::folder::MOUNT_POINT;
+use crate::settings::Settings;
 use crate::space::GROUP_BYTES;
 use crate::{ext4, files, keeper, mounter, server};
-
-/// The first argument of all these processes.
-pub const COMMAND: &str = "mirror";
 
 /// Serves one copy of a mirrored image. This is an internal command
 #[derive(Debug, Parser)]
@@ -47,28 +44,7 @@ enum Command {
     Unmounter(Settings),
 }
 
-/// What the keeper is started with, and passes on. A new server must accept those of an old keeper.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Settings {
-    /// The folder of the copy
-    pub(crate) folder: PathBuf,
-    /// The folder with a socket for each copy that this host serves or reaches
-    #[arg(long)]
-    pub(crate) links: PathBuf,
-    /// The image grows when fewer bytes than this are free, or less than a quarter
-    #[arg(long, default_value_t = 2 << 30, value_parser = clap::value_parser!(u64).range(..=longshore_mirror::IMAGE_BYTES_MAX))]
-    pub(crate) keep_free: u64,
-}
-
-impl Settings {
-    pub(crate) fn arguments(&self) -> [OsString; 6] {
-        let keep_free = self.keep_free.to_string();
-        let Self { folder, links, .. } = self;
-        ["--links".into(), links.into(), "--keep-free".into(), keep_free.into(), "--".into(), folder.into()]
-    }
-}
-
-/// Runs the process. Its first argument must be [`COMMAND`].
+/// Runs the process. Its first argument must be [`COMMAND`](crate::COMMAND).
 pub fn main() -> ExitCode {
     run(Command::parse_from(std::env::args_os().skip(1))).unwrap_or_else(|error| {
         eprintln!("error: {error}");

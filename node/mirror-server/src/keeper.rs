@@ -13,7 +13,6 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::MemfdFlags;
 use rustix::process::Signal;
 
-use crate::command::{COMMAND, Settings};
 use crate::control::Mount;
 use crate::error::{Context, Error, Result};
 use crate::ext4::detach;
@@ -23,6 +22,7 @@ use crate::log::{Entry, Log};
 use crate::notes::{
     EXIT_FAILED_WRITE, EXIT_OTHER_LAYOUT, EXIT_RESTART, KeeperNote, Line, Received, STOP_SIGNALS, ServerNote,
 };
+use crate::settings::{COMMAND, Settings};
 
 /// Silence is counted in polls of this length, so a pause of the whole host does not count.
 const POLL: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };

@@ -29,7 +29,9 @@ mod log;
 mod mounter;
 mod notes;
 mod server;
+mod settings;
 mod shared;
 mod space;
 
-pub use command::{COMMAND, main};
+pub use command::main;
+pub use settings::COMMAND;

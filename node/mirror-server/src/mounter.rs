@@ -7,12 +7,12 @@ use longshore_mirror::Contents;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::thread::CapabilitySet;
 
-use crate::command::Settings;
 use crate::control::{self, Mount, Order};
 use crate::error::{Context, Error, Result};
 use crate::ext4::{self, Ext4, LoopDevice};
 use crate::folder::MOUNT_POINT;
 use crate::notes::{KeeperNote, Line, Received};
+use crate::settings::Settings;
 use crate::space::GROUP_BYTES;
 
 /// Programs that never sync would otherwise lose all that the page cache holds: half a minute.

@@ -15,11 +15,9 @@ use tokio_util::sync::CancellationToken;
 use crate::connection::Shared;
 use crate::port_users::{self, Protocol};
 use crate::routes::{Conflict, Status};
-use crate::sockets;
+use crate::sockets::{self, ACCEPT_PAUSE};
 use crate::table::{Bind, Purpose, Table};
 
-/// The pause after `accept` has failed, mostly for lack of file descriptors.
-pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long the name of a port's user is remembered. Finding it is expensive.
 const EXPLANATION_AGE_MAX: Duration = Duration::from_secs(10);
 /// A listener on a service address keeps other programs from binding the wildcard address. So a

@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::listeners::ACCEPT_PAUSE;
 use crate::router::Router;
 use crate::routes::MirrorRoutes;
+use crate::sockets::ACCEPT_PAUSE;
 
 /// In the proxy's folder.
 pub const MIRROR_LINKS: &str = "mirrors";

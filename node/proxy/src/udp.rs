@@ -14,9 +14,9 @@ use longshore_raft::transport::tunnel::{Tunnel, TunnelOptions};
 use crate::connection::Shared;
 use crate::control::{List, Setup};
 use crate::dns::{DATAGRAM_BYTES_MAX, Transport};
-use crate::listeners::{ACCEPT_PAUSE, Served};
+use crate::listeners::Served;
 use crate::port_users::{self, Protocol};
-use crate::sockets;
+use crate::sockets::{self, ACCEPT_PAUSE};
 use crate::table::DNS_ADDRESS;
 
 /// Why a socket cannot be bound. The reason is looked up once for each kind of error.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::header::Doubt;
+use crate::doubt::Doubt;
 
 /// All offsets and lengths are multiples of this.
 pub const BLOCK_BYTES: usize = 4096;

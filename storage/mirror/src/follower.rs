@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use longshore_mutant::mutant;
 
-use crate::header::{Checkpoint, Doubt};
+use crate::doubt::Doubt;
+use crate::header::Checkpoint;
 use crate::image::Doubted;
 use crate::local::{Local, REGION_CHUNKS, SILENCE_TICKS_MAX};
 use crate::record::Role;

@@ -9,9 +9,8 @@ use longshore_mutant::mutant;
 
 use crate::buffer::AlignedBuffer;
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
-use crate::header::{
-    Checkpoint, Contents, Doubt, FORMAT_VERSION, HEADER_FILE_BYTES, Header, Stamp, Unreadable,
-};
+use crate::doubt::Doubt;
+use crate::header::{Checkpoint, Contents, FORMAT_VERSION, HEADER_FILE_BYTES, Header, Stamp, Unreadable};
 
 /// Where ext4's superblock has `s_mnt_count`, two bytes in little-endian order.
 pub const MOUNT_COUNT_OFFSET: usize = 1024 + 0x34;

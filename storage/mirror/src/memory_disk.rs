@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
-use crate::header::Doubt;
+use crate::doubt::Doubt;
 
 /// Copies of a file share their unchanged blocks.
 type Block = Arc<[u8]>;

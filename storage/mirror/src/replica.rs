@@ -6,8 +6,9 @@ use longshore_mutant::mutant;
 
 use crate::dirty_map::{DirtyMap, Memory};
 use crate::disk::Disk;
+use crate::doubt::Doubt;
 use crate::follower::{Follower, Step};
-use crate::header::{Contents, Doubt, Header};
+use crate::header::{Contents, Header};
 use crate::home::{FlushTicket, Home};
 use crate::image::{Doubted, Image, OpenError};
 use crate::local::{Local, Tuning, ticks};

@@ -3,7 +3,8 @@
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use crate::header::{Contents, Doubt};
+use crate::doubt::Doubt;
+use crate::header::Contents;
 use crate::record::{CopyId, Proposal, Record, Role};
 
 /// The state of one copy.
