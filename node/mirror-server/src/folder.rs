@@ -15,7 +15,7 @@ use crate::error::{Context, Result};
 /// An ext4 file system, and one block after it.
 pub(crate) const IMAGE: &str = "image";
 pub(crate) const HEADER: &str = "header";
-/// Where the home mounts its image. It does not exist otherwise, so that nothing starts without the data.
+/// Where the home mounts its image. It exists only then, so nothing starts without the data.
 pub(crate) const MOUNT_POINT: &str = "files";
 pub(crate) const CONTROL_SOCKET: &str = "control.sock";
 

@@ -39,8 +39,8 @@ pub(crate) fn map(file: File, byte_count: usize, word_count: usize) -> io::Resul
     // SAFETY: the kernel chooses the address, so the mapping replaces nothing.
     let start = unsafe { rustix::mm::mmap(ptr::null_mut(), length, access, MapFlags::SHARED, &file, 0)? };
     std::mem::forget(file);
-    // SAFETY: the mapping has `length` bytes, begins at a page, and is never unmapped. The slices do
-    // not overlap, all bit patterns are valid in them, and the lock keeps other users away.
+    // SAFETY: the mapping has `length` bytes, begins at a page, and is never unmapped. The slices
+    // do not overlap, all bit patterns are valid in them, and the lock keeps other users away.
     unsafe {
         let bytes = std::slice::from_raw_parts_mut(start.cast::<u8>(), byte_count);
         let words = std::slice::from_raw_parts(start.byte_add(byte_count).cast::<AtomicU64>(), word_count);
@@ -76,8 +76,8 @@ pub(crate) fn free_loop_device(control: &File) -> io::Result<i32> {
     Ok(unsafe { rustix::ioctl::ioctl(control, FreeLoopDevice)? })
 }
 
-/// Puts a loop device on a file, with direct I/O and blocks of 4 KiB. The device lets go of the file
-/// when its last user has closed or unmounted it.
+/// Puts a loop device on a file, with direct I/O and blocks of 4 KiB. The device lets go of the
+/// file when its last user has closed or unmounted it.
 pub(crate) fn configure_loop_device(device: &File, backing: &File) -> io::Result<()> {
     let config = loop_config {
         fd: backing.as_raw_fd().cast_unsigned(),

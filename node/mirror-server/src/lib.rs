@@ -1,8 +1,8 @@
 //! The processes that serve one copy of a mirrored image. `docs/design/mirror.md` explains them.
 //!
 //! ```text
-//! container > ext4 > loop device > one FUSE file > server > image file
-//!                                                    > Unix socket > the mirror's server > image file
+//! ext4 > loop device > one FUSE file > server > image file
+//!                                        > Unix socket > the mirror's server > image file
 //! ```
 //!
 //! | Process | Job | Must never |

@@ -65,8 +65,8 @@ impl Line {
         Ok((Self(ours), theirs))
     }
 
-    /// The child's end. From now on, the process dies with its keeper, and leaves the signals for an
-    /// orderly end to it: systemd and terminals send them to all processes at once.
+    /// The child's end. From now on, the process dies with its keeper, and leaves the signals for
+    /// an orderly end to it: systemd and terminals send them to all processes at once.
     pub(crate) fn to_keeper() -> io::Result<Self> {
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
         // A child that was started as `/proc/self/exe` would be called `exe`.

@@ -1,9 +1,11 @@
-//! The memory that a server leaves to its successor: the request in progress, the flushes that wait,
-//! and the dirty map. The keeper holds it, so it survives a crash or an upgrade of the server.
+//! The memory that a server leaves to its successor: the request in progress, the flushes that
+//! wait, and the dirty map. The keeper holds it, so it survives a crash or an upgrade of the
+//! server.
 //!
 //! The kernel hands out each request once. So the server reads it straight into this memory, and
-//! reads no other one until it has answered, or has listed it as a waiting flush. A successor repeats
-//! the request that it finds. That is harmless even if it was answered: no later write has begun.
+//! reads no other one until it has answered, or has listed it as a waiting flush. A successor
+//! repeats the request that it finds. That is harmless even if it was answered: no later write has
+//! begun.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -73,8 +75,8 @@ impl Journal {
         self.words[IS_ARMED].load(SeqCst) == 1
     }
 
-    /// Forgets the last request, and begins each block of the data with the sentinel. The first call
-    /// so touches every page: a kill during a page fault would make the kernel fail a request.
+    /// Forgets the last request, and begins each block of the data with the sentinel. The first
+    /// call so touches every page: a kill during a page fault would make the kernel fail a request.
     pub(crate) fn arm(&mut self) {
         // A swap also keeps the following writes from moving before it.
         self.words[IS_ARMED].swap(0, SeqCst);

@@ -105,7 +105,7 @@ impl World<'_> {
     }
 
     /// Calls the replica. `None`: the host has no process, or the process has ended in the call.
-    /// Then nobody sees the result, or the bytes that the call has queued.
+    /// The result and the bytes that the call has queued are then lost.
     pub(super) fn call<T>(&mut self, host: usize, call: impl FnOnce(&mut Replica) -> T) -> Option<T> {
         let result = call(self.hosts[host].replica.as_mut()?);
         self.has_survived_call(host).then_some(result)

@@ -74,7 +74,8 @@ impl World<'_> {
     fn close_ends(&mut self) {
         for end in self.network.connections.iter_mut().flatten() {
             let host = &mut self.hosts[end.host];
-            let replica = host.replica.as_mut().filter(|_| host.process == end.process);
+            let is_same_process = host.process == end.process;
+            let replica = if is_same_process { host.replica.as_mut() } else { None };
             end.is_closed |=
                 replica.is_none_or(|replica| end.link.is_some_and(|link| replica.channel(link).is_none()));
         }

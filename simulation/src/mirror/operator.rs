@@ -66,7 +66,7 @@ impl World<'_> {
         } else if trouble == Some(Trouble::Refused(Refusal::Sealed))
             && self.seals.contains_key(&self.log.record.version)
         {
-            // Nobody has gone through with the promotion.
+            // The promotion was abandoned, so lift the seal.
             self.change(Change::Behind);
         }
         Some(())

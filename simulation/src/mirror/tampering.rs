@@ -4,7 +4,7 @@
 //!
 //! - The only good copy is never changed.
 //! - While the home is damaged, no other fault happens. Only its mirror may be able to tell.
-//! - Nobody promotes a mirror whose damage only its home can find: a flipped bit, or both files
+//! - A mirror is not promoted if only its home can find its damage: a flipped bit, or both files
 //!   from one backup. The same holds once an operator has vouched for a damaged copy.
 //! - No bit of the home's image flips: the application would read it before any comparison.
 //! - A backup is some checkpoints old. The copies do not number the flushes between two of them.

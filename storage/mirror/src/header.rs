@@ -158,7 +158,7 @@ impl Header {
         let is_mirror_promoted = promotions == 1 && self.record.mirror == Some(record.home);
 
         // Each promotion takes a version and leaves no mirror, and naming the next one takes
-        // another. With no version to spare, nobody has replaced the first mirror.
+        // another. If these explain all versions, the first mirror was never replaced.
         let new_mirrors = promotions.saturating_sub(1) + u64::from(record.mirror.is_some());
         let has_no_spare_version =
             record.version - self.record.version == promotions.saturating_add(new_mirrors);

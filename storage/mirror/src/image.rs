@@ -48,7 +48,8 @@ fn mount_count_in(first_block: &[u8]) -> u16 {
 }
 
 impl Image {
-    /// Writes a new copy into empty files. The header comes last, so a copy that has one is complete.
+    /// Writes a new copy into empty files. The header comes last, so a copy that has one is
+    /// complete.
     pub(crate) fn create(disk: Box<dyn Disk>, header: Header) -> io::Result<()> {
         let mut image = Self { disk, header, has_new_time: false, block: AlignedBuffer::new(BLOCK_BYTES) };
         image.disk.reserve(DiskFile::Header, HEADER_FILE_BYTES)?;

@@ -9,8 +9,8 @@ use crate::header::Header;
 use crate::image::Image;
 use crate::wire::{ChunkHash, WRITE_BYTES_MAX};
 
-/// The interval of [`Replica::tick`](crate::Replica::tick). All timeouts count ticks. A driver skips
-/// the ticks that it has missed, so that its own stalls do not count against the other copy.
+/// The interval of [`Replica::tick`](crate::Replica::tick). All timeouts count ticks. A driver
+/// skips the ticks that it has missed, so that its own stalls do not count against the other copy.
 pub const TICK_MS: u64 = 100;
 /// How long the home lets flushes wait for a mirror that makes no progress.
 pub const STALL_MS_MAX: u64 = 2_000;

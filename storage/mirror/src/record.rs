@@ -75,7 +75,8 @@ pub enum Change {
     },
 }
 
-/// A change that counts only at this version of the record. So a late or repeated one has no effect.
+/// A change that counts only at this version of the record. So a late or repeated one has no
+/// effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub struct Proposal {
     pub version: u64,

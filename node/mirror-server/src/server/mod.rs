@@ -1,4 +1,5 @@
-//! The server: one thread that drives a replica with the kernel's requests, its links and its clock.
+//! The server: one thread that drives a replica with the kernel's requests, its links and its
+//! clock.
 //!
 //! It may be killed at any moment. The keeper then starts another, which goes on from the shared
 //! memory, and the file system only sees a pause.

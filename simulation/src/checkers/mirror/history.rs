@@ -37,7 +37,8 @@ impl Term {
     fn check(&self, flush: usize, blocks: &Blocks) -> Result<(), String> {
         let Flush { blocks: flushed, last_write, answered_ms } = &self.flushes[flush];
         if blocks.0.len() < flushed.0.len() {
-            let (found, expected) = (blocks.0.len(), flushed.0.len());
+            let found = blocks.0.len();
+            let expected = flushed.0.len();
             return Err(format!("it has {found} blocks, but the flush at {answered_ms} ms had {expected}"));
         }
         for (index, (found, expected)) in blocks.0.iter().zip(&flushed.0).enumerate() {

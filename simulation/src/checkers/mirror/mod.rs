@@ -71,7 +71,7 @@ impl<R: Rule> Checker for RuleChecker<R> {
     }
 }
 
-/// The copies that somebody else has changed. Nobody can know that at once, so their status may be
+/// The copies that another program has changed. A replica notices that late, so its status may be
 /// wrong. They must still not be mounted or promoted with wrong data.
 #[derive(Default)]
 struct TamperedCopies(BTreeSet<CopyId>);

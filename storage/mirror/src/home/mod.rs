@@ -1,9 +1,9 @@
 //! The copy that is mounted. It sends its writes to the mirror, and decides when a flush is done.
 //!
 //! The home *waits* for its mirror from the moment at which a catch-up has sent everything. Once
-//! the mirror has confirmed a flush, the home stores a pledge, and only then proposes `InSync`. From
-//! then on it waits with or without a link, and after a restart. Only a later version of the record
-//! releases it; with manual failover, it releases itself.
+//! the mirror has confirmed a flush, the home stores a pledge, and only then proposes `InSync`.
+//! From then on it waits with or without a link, and after a restart. Only a later version of the
+//! record releases it; with manual failover, it releases itself.
 
 mod pacing;
 mod session;

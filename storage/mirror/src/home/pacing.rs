@@ -4,7 +4,8 @@ use crate::local::ticks;
 
 /// The pause after a link that has never streamed. Such a link has cost the application nothing.
 const RETRY_TICKS: u32 = ticks(1_000);
-/// Each link that streams and then fails can stall the application, so the pause doubles up to this.
+/// Each link that streams and then fails can stall the application, so the pause doubles up to
+/// this.
 const BACKOFF_TICKS_MAX: u32 = ticks(30_000);
 /// After this long in step, the next failure counts as the first.
 const STABLE_TICKS: u32 = ticks(10_000);
