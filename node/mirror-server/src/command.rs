@@ -55,7 +55,7 @@ pub fn main() -> ExitCode {
 fn run(command: Command) -> Result<ExitCode> {
     match command {
         Command::Create { folder, copy, record, size } => {
-            files::create(&folder, CopyId(copy), record, size.next_multiple_of(GROUP_BYTES))?;
+            files::create(&folder, CopyId(copy), record, size)?;
         }
         Command::Run(settings) => keeper::run(settings)?,
         Command::Server { memory, settings } => {

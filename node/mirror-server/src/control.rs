@@ -15,11 +15,13 @@ use crate::folder::{CONTROL_SOCKET, SocketFolder};
 pub(crate) const LINE_BYTES_MAX: usize = 8 << 10;
 /// The pause before an order is repeated for a server that has restarted.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// The keeper replaces a server that is silent for so long.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a caller asks of the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Order {
+pub enum Order {
     Look,
     /// Gives the copy a committed record.
     Observe(Record),
@@ -48,7 +50,7 @@ pub(crate) enum Order {
 /// What has become of the file system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
-pub(crate) enum Mount {
+pub enum Mount {
     #[default]
     Unmounted,
     Mounting,
@@ -64,27 +66,27 @@ pub(crate) enum Mount {
 
 /// The state of a copy and of its processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub struct Report {
     /// The release of the server.
-    pub(crate) release: String,
-    pub(crate) process: u32,
-    pub(crate) status: Status,
-    pub(crate) mount: Mount,
-    pub(crate) wants_mount: bool,
-    pub(crate) wants_stop: bool,
+    pub release: String,
+    pub process: u32,
+    pub status: Status,
+    pub mount: Mount,
+    pub wants_mount: bool,
+    pub wants_stop: bool,
     /// How many flushes the kernel has sent.
-    pub(crate) flushes: u64,
+    pub flushes: u64,
     /// The kernel does not make the server wait for writeback. That needs `CAP_SYS_RESOURCE`.
-    pub(crate) is_io_flusher: bool,
-    pub(crate) is_memory_locked: bool,
+    pub is_io_flusher: bool,
+    pub is_memory_locked: bool,
 }
 
 /// The server's answer to an order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer<R = Report> {
+pub struct Answer<R = Report> {
     /// Why the order was not carried out.
-    pub(crate) refusal: Option<String>,
-    pub(crate) report: R,
+    pub refusal: Option<String>,
+    pub report: R,
 }
 
 /// What the mounter reads of a [`Report`]. It may be older than the server, so these fields stay.
@@ -105,7 +107,7 @@ pub(crate) struct EssentialStatus {
 pub(crate) fn call(folder: &Path, order: Order) -> Result<Essentials> {
     let sockets = SocketFolder::open(folder).cannot(format_args!("open {}", folder.display()))?;
     let line = loop {
-        match exchange(&sockets, order) {
+        match exchange(&sockets, order, None) {
             Ok(line) if line.ends_with('\n') => break line,
             _ => std::thread::sleep(RETRY_PAUSE),
         }
@@ -116,9 +118,19 @@ pub(crate) fn call(folder: &Path, order: Order) -> Result<Essentials> {
     }
 }
 
-fn exchange(sockets: &SocketFolder, order: Order) -> io::Result<String> {
+/// Gives an order to the server of a folder, once. Blocks.
+///
+/// # Errors
+/// If no server answers in time. The order may still have been carried out.
+pub fn ask(folder: &Path, order: Order) -> io::Result<Answer> {
+    let line = exchange(&SocketFolder::open(folder)?, order, Some(ANSWER_TIMEOUT))?;
+    Ok(serde_json::from_str(&line)?)
+}
+
+fn exchange(sockets: &SocketFolder, order: Order, timeout: Option<Duration>) -> io::Result<String> {
     let mut stream = sockets.connect(CONTROL_SOCKET)?;
     stream.set_nonblocking(false)?;
+    stream.set_read_timeout(timeout)?;
     stream.write_all(&line_of(&order))?;
     let mut line = String::new();
     BufReader::new(stream.take(LINE_BYTES_MAX as u64)).read_line(&mut line)?;

@@ -5,7 +5,7 @@ use std::{fmt, io};
 /// Why a process or a call has failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Error(String);
+pub struct Error(String);
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 

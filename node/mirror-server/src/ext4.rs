@@ -23,7 +23,7 @@ const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetyp
 /// A new image is all zeros, so nothing needs to be wiped, and the mirror gets only what is used.
 const FORMAT_OPTIONS: &str = "nodiscard,lazy_itable_init=1,lazy_journal_init=1";
 /// A service may have a short `PATH`.
-const PROGRAM_FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
+pub(crate) const PROGRAM_FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
 /// Another program can take a free loop device first.
 const LOOP_ATTEMPTS: u32 = 64;
 /// Where the superblock has the two halves of its count of blocks.

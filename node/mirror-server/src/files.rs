@@ -14,9 +14,10 @@ use rustix::io::Errno;
 
 use crate::error::{Context, Error, Result};
 use crate::folder::{HEADER, IMAGE};
+use crate::space::GROUP_BYTES;
 
 /// An image leaves this much of its host's disk to the node's log and to the engine.
-const HOST_FREE_BYTES_MIN: u64 = 256 << 20;
+pub(crate) const HOST_FREE_BYTES_MIN: u64 = 256 << 20;
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
 
@@ -31,8 +32,13 @@ pub(crate) struct Files {
     bounce: AlignedBuffer,
 }
 
-/// Creates the folder of a new copy. After an interruption, the folder does not exist.
-pub(crate) fn create(folder: &Path, copy: CopyId, record: Record, size: u64) -> Result<()> {
+/// Creates the folder of a new copy. After an interruption, the folder does not exist. The
+/// size is rounded up to whole block groups of ext4.
+///
+/// # Errors
+/// If the folder exists, or the disk has no room.
+pub fn create(folder: &Path, copy: CopyId, record: Record, size: u64) -> Result<()> {
+    let size = size.next_multiple_of(GROUP_BYTES);
     let shown = folder.display();
     if folder.symlink_metadata().is_ok() {
         return Err(Error::new(format!("cannot create the copy {shown}: it exists, and may have data")));

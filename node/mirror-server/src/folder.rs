@@ -16,8 +16,13 @@ use crate::error::{Context, Result};
 pub(crate) const IMAGE: &str = "image";
 pub(crate) const HEADER: &str = "header";
 /// Where the home mounts its image. It exists only then, so nothing starts without the data.
-pub(crate) const MOUNT_POINT: &str = "files";
+pub const MOUNT_POINT: &str = "files";
 pub(crate) const CONTROL_SOCKET: &str = "control.sock";
+
+/// The name of a copy's socket in the folder of links.
+pub(crate) fn link_socket(copy: longshore_mirror::CopyId) -> String {
+    format!("{copy}.sock")
+}
 
 /// A folder with Unix sockets. Its own path may be longer than that of a socket can be.
 #[derive(Debug)]

@@ -23,6 +23,7 @@ mod ext4;
 mod files;
 mod folder;
 mod fuse;
+mod host;
 mod keeper;
 mod kernel;
 mod log;
@@ -34,4 +35,10 @@ mod shared;
 mod space;
 
 pub use command::main;
+pub use control::{Answer, Mount, Order, Report, ask};
+pub use error::Error;
+pub use files::create;
+pub use folder::MOUNT_POINT;
+pub use host::{missing_file, remove, room_in};
 pub use settings::COMMAND;
+pub use space::GROUP_BYTES;

@@ -3,7 +3,7 @@
 use longshore_mirror::IMAGE_BYTES_MAX;
 
 /// A block group of ext4. An image grows by whole groups, so that ext4 can use all of it.
-pub(crate) const GROUP_BYTES: u64 = 128 << 20;
+pub const GROUP_BYTES: u64 = 128 << 20;
 
 /// What `statfs` says about the file system.
 #[derive(Debug, Clone, Copy)]

@@ -6,5 +6,6 @@ pub(crate) mod engines;
 pub(crate) mod image_owners;
 pub(crate) mod images;
 pub(crate) mod leases;
+pub(crate) mod mirrors;
 pub(crate) mod operations;
 pub(crate) mod projects;

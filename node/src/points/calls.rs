@@ -10,6 +10,7 @@ use longshore_volumes::{PACK_BYTES_MAX, PackInfo};
 
 use super::catalog::CatalogNews;
 use super::deletion::Deletion;
+use super::mirror::MirrorCall;
 use super::validate::Restoration;
 use crate::wire::{self, Kind, Message};
 
@@ -56,6 +57,8 @@ pub(crate) enum Duty {
     OffsiteTask,
     /// Applying its newest point to warm volumes.
     Warm,
+    /// Following the record of its mirrored images. Since release 0.30.0.
+    Mirror,
 }
 
 /// One duty for one session. A node runs at most one task for each.
@@ -109,6 +112,8 @@ pub(crate) enum Call {
     Summarize { project: SessionId, volume: String },
     /// `Fate`: whether the receiver has deleted the volume.
     Delete(Deletion),
+    /// Since release 0.30.0.
+    Mirror(MirrorCall),
 }
 
 impl Message for Call {
@@ -132,7 +137,7 @@ impl Message for Call {
                 wire::at_most(groups.len(), GROUPS_MAX, "groups")
             }
             Self::Catalog { .. } | Self::HasOffered(_) | Self::Stopping(_) => Ok(()),
-            Self::Summarize { .. } | Self::Delete(_) => Ok(()),
+            Self::Summarize { .. } | Self::Delete(_) | Self::Mirror(_) => Ok(()),
             Self::Look { .. } | Self::Room | Self::Validate(_) | Self::Cover(_) => Ok(()),
         }
     }

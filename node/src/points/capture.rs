@@ -101,6 +101,7 @@ impl Attempt {
     pub(super) async fn capture(&self) -> Result<Report, Failure> {
         // Fails on a node without an engine, before any other node is asked.
         self.points.volume_host()?;
+        self.check_conversion().await?;
         let (reason, label, consistency) = match &self.job.task {
             Task::Point { reason, label, consistency } => (*reason, label.clone(), *consistency),
             _ => (PointReason::Move, None, Consistency::Stop),

@@ -94,7 +94,9 @@ impl Attempt {
             return Ok(());
         }
 
-        let point = self.source_point()?;
+        // A mirror is promoted only if it is newer than the newest point.
+        let point = if self.job.is_promotion() { session.newest() } else { Some(self.source_point()?) };
+        let point = point.ok_or_else(|| Failure::lasting("the session has no point"))?;
         let last_write = self.points.latest_write(&session, home, point, now);
         // An old point loses nothing if no container has written since.
         if failover.would_lose_too_much(point.taken, last_write) && !session.is_wholly_saved() {

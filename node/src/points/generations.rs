@@ -90,6 +90,7 @@ impl Attempt {
         let host = self.points.volume_host()?;
         let mut volumes = Vec::new();
         for volume in generation.volumes.values() {
+            self.points.lifecycle.hosting.copies.provide(&[volume]).await?;
             match host.open(volume).await {
                 Ok(_) => volumes.push(volume.clone()),
                 Err(VolumeError::Missing(_)) => {}

@@ -222,7 +222,10 @@ impl Points {
             let is_needed = projects.iter().any(|info| {
                 info.project.needs_external(session, old) || info.project.has_taken(session, old)
             });
-            if is_needed || self.remove_volume(info, old).await? {
+            // An image goes with its last volume, so one that stays must stay on record too.
+            let is_in_an_image = session.image_with(me, &old.volume).is_some();
+            let may_forget = if is_needed { !is_in_an_image } else { self.remove_volume(info, old).await? };
+            if may_forget {
                 let forget = SessionChange::Forget { node: me, volume: old.volume.clone() };
                 self.change(&session.name, forget).await?;
             }
@@ -241,6 +244,9 @@ impl Points {
             }
             // The container may be about to go. If it outlasts the grace period, it is a user's,
             // who then owns the volume.
+            Err(VolumeError::InUse(_)) if info.session.image_with(old.node, &old.volume).is_some() => {
+                Ok(false)
+            }
             Err(VolumeError::InUse(_)) => {
                 let grace_ms = self.timings.grace.as_millis() as u64;
                 Ok(old.until.is_none_or(|until| info.now.0 >= until.0 + grace_ms))

@@ -7,6 +7,7 @@
 //! - [`keeper`] checks and repairs what this node holds, and [`collector`] deletes the rest.
 //! - [`catalog`] keeps copies of the records beside the packs.
 //! - [`offsite`] copies points to a target, and [`warm`] applies them to a standby's volumes.
+//! - [`mirror`] serves the copies of mirrored images, and fails over to one.
 //! - [`stored`] reads a point in a target, also without a node, and takes one from another fleet.
 //! - [`store`] has the packs, [`peers`] moves them, [`source`] reads a point from its holders.
 //!
@@ -48,6 +49,7 @@ mod holders;
 mod keeper;
 mod last_points;
 mod loss;
+mod mirror;
 mod names;
 mod offsite;
 mod pause_errors;
@@ -100,6 +102,7 @@ pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
 pub(crate) use hand_back::{Order, Parcel, Plan, Stage};
 pub(crate) use last_points::lacking_data;
+pub(crate) use mirror::{CopyProgress, CopyView, MirrorAction, MirrorRoom};
 pub(crate) use offsite::test_session;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use stored::TargetSource;
@@ -182,6 +185,7 @@ pub(crate) struct Points {
     hand_backs: Mutex<BTreeMap<SessionId, Arc<hand_back::Transfer>>>,
     sightings: Mutex<loss::Sightings>,
     catalog: catalog::Catalog,
+    mirrors: mirror::Mirrors,
     /// The last recovery after which all nodes are known to have offered their copies.
     offered: AtomicU64,
 }
@@ -231,6 +235,7 @@ impl Points {
             checking: Default::default(),
             hand_backs: Mutex::default(),
             sightings: Mutex::default(),
+            mirrors: Default::default(),
         })
     }
 

@@ -16,6 +16,7 @@ use super::Points;
 use super::calls::{ByteRange, Call, Digest, Duty, PIECE_BYTES};
 use super::catalog::CatalogNews;
 use super::failure::{Failure, blocking};
+use super::mirror::MirrorCall;
 use super::validate::{MissingImages, Restoration};
 use crate::wire::{self, Answer, Responder};
 
@@ -53,7 +54,9 @@ impl Call {
             Self::Read { .. } | Self::Cover(_) | Self::Catalog { .. } => READ_TIMEOUT,
             Self::Copy { .. } | Self::Missing { .. } | Self::Validate(_) | Self::Check(_) => LONG_TIMEOUT,
             Self::Summarize { .. } | Self::Delete(_) => VOLUME_TIMEOUT,
-            Self::HasOffered(_)
+            Self::Mirror(MirrorCall::TryMount | MirrorCall::Act { .. }) => LONG_TIMEOUT,
+            Self::Mirror(MirrorCall::Look(_) | MirrorCall::Room)
+            | Self::HasOffered(_)
             | Self::Stopping(_)
             | Self::Look { .. }
             | Self::Room
@@ -221,6 +224,7 @@ impl Points {
                     wire::encode_reply(&self.summarize(&project, &volume).await)
                 }
                 Call::Delete(deletion) => wire::encode_reply(&self.delete_here(deletion).await),
+                Call::Mirror(call) => self.answer_about_mirrors(call).await,
                 Call::Stopping(node) => wire::encode_reply(&self.expect_stop_of(node).await),
                 // Reports on how well the data in these groups is protected.
                 Call::Copies { groups } => success(self.copies_of(&groups)),

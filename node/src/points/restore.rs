@@ -78,8 +78,12 @@ impl Attempt {
             // is not restored.
             let Some(given) = contents.volumes.get(&name) else { continue };
             let volume = staged.names.get(given).ok_or(SessionError::Changed)?;
+            // A conversion leaves the volumes alone that are in the mirrored image already.
+            if *self.job.is_conversion && volume == self.info.session.engine_name(given) {
+                continue;
+            }
             // `keep_names` has created the volumes that have their given name on the engine too.
-            let must_create = are_new && volume != given;
+            let must_create = are_new && volume != given && !self.points.lifecycle.hosting.copies.has(volume);
             let files = if must_create {
                 host.create(volume, self.info.session.name.as_str()).await?
             } else {
@@ -128,6 +132,16 @@ impl Attempt {
             return Ok(StagedVolumes { names, present: Some(trees) });
         }
 
+        if self.wants_an_image() && !given_names.is_empty() {
+            match Box::pin(self.stage_in_image(&source.root, given_names.clone())).await {
+                Ok(names) => return Ok(StagedVolumes { names, present: None }),
+                Err(failure) if *self.job.is_conversion => return Err(failure),
+                // The application comes first. A conversion follows, and reports the cause.
+                Err(failure) => {
+                    tracing::warn!(%failure, "cannot fill a mirrored image, so it fills plain volumes")
+                }
+            }
+        }
         let SessionReply::Staged(names) = self.report(Report::Stage(given_names)).await? else {
             return Err(SessionError::Changed.into());
         };
@@ -212,6 +226,7 @@ impl Attempt {
     async fn note_staged_volumes(&self) -> Result<(), Failure> {
         let host = self.points.volume_host()?;
         for volume in self.job.staged.values() {
+            self.points.lifecycle.hosting.copies.provide(&[volume]).await?;
             self.points.lifecycle.hosting.note_restored(&self.info.session.name, volume).await?;
             host.open(volume).await.map_err(|error| match error {
                 VolumeError::Missing(_) => Failure::lasting(error),

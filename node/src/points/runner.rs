@@ -84,6 +84,7 @@ impl Points {
             Duty::Supply => Box::pin(self.supply(name)).await,
             Duty::OffsiteTask => Box::pin(self.do_offsite_task(name)).await,
             Duty::Warm => Box::pin(self.warm_up(name)).await,
+            Duty::Mirror => Box::pin(self.tend_mirrors(name)).await,
             Duty::Cover => Box::pin(self.cover(name)).await,
         }
     }
@@ -152,6 +153,10 @@ impl Attempt {
             let _ = self.send_final_report(Report::Failed { error, may_pass }).await?;
         }
 
+        // A switch changes the roles of the session's mirrored images.
+        if job.step == Step::Switch && !self.info.session.mirroring.images.is_empty() {
+            points.look(self.info.session.name.clone(), Duty::Mirror);
+        }
         // Wake the container reconciler on the node with the session's volumes. It may have to
         // start containers again, or to remove them.
         if job.step != Step::Capture
@@ -174,9 +179,17 @@ impl Attempt {
             Step::Spread if self.job.task == Task::Save => Box::pin(self.save_generation()).await,
             Step::Spread => self.spread(self.source_point()?).await,
             Step::Validate => self.validate().await,
+            Step::Fill if self.job.is_promotion() => self.name_promoted_volumes().await,
             Step::Fill | Step::CatchUp => self.fill().await,
-            Step::Stop => self.stop_runs(StopFor::Switch).await.map(|_| Report::Done),
+            Step::Stop => {
+                let _stopped = self.stop_runs(StopFor::Switch).await?;
+                if self.job.is_promotion() {
+                    Box::pin(self.sync_before_promotion()).await?;
+                }
+                Ok(Report::Done)
+            }
             Step::Fence => self.until_fenced().await,
+            Step::Switch if self.job.is_promotion() => Box::pin(self.promote()).await,
             Step::Switch => self.switch().await,
             Step::Verify => self.verify().await,
         }

@@ -36,7 +36,7 @@ pub(crate) struct Restoration {
     pub(crate) task: Task,
     /// Of an undo that has not begun. Since release 0.26.0.
     pub(crate) generation: Added<Option<u32>, 2>,
-    /// `None`: it is an undo.
+    /// `None`: it is an undo, or a failover to the mirror.
     pub(crate) point: Option<Point>,
 }
 
@@ -106,9 +106,12 @@ impl Points {
             // No container from outside the session may write to its volumes.
             check_strangers(info, &host.users(&info.volumes()).await?)?;
         }
-        // Only an undo has no point.
+        // Only an undo and a failover to the mirror have no point.
         let Some(point) = &restoration.point else {
             let info = present.as_ref().ok_or(SessionError::Unknown)?;
+            if restoration.task.is_failover() {
+                return Box::pin(self.validate_promotion(info, images)).await;
+            }
             return self.validate_undo(info, *restoration.generation).await;
         };
 
@@ -139,6 +142,7 @@ impl Points {
         let host = self.volume_host()?;
         let runs = self.runs_of_undo(&info.session, generation).await?;
         for volume in runs.iter().flat_map(|run| run.spec.container.named_volumes()) {
+            self.lifecycle.hosting.copies.provide(&[volume]).await?;
             host.open(volume).await.map_err(Failure::lasting)?;
         }
         self.check_names_and_ports(&runs, Some(info)).await
@@ -189,7 +193,7 @@ impl Points {
 
     /// Fails if an absolute path that the project mounts has gone from this host since it was
     /// chosen as the project's new home.
-    async fn check_paths(&self, info: &SessionInfo, runs: &[RunPlan]) -> Result<(), Failure> {
+    pub(super) async fn check_paths(&self, info: &SessionInfo, runs: &[RunPlan]) -> Result<(), Failure> {
         let me = self.core.me;
         if info.home() == Ok(Some(me)) {
             return Ok(());
@@ -220,7 +224,7 @@ impl Points {
 
     /// Fails if a container on this host has a name or a port that the runs need. The session's own
     /// containers do not count, since they are replaced.
-    async fn check_names_and_ports(
+    pub(super) async fn check_names_and_ports(
         &self,
         runs: &[RunPlan],
         present: Option<&SessionInfo>,

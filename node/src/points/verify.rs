@@ -160,12 +160,14 @@ impl Attempt {
     async fn can_switch_back(&self) -> Result<bool, Failure> {
         // Planted bug: it switches back without any check, and loses the writes to the new volumes.
         longshore_core::mutant!("switch-back-after-writes" => return self.stop_runs(StopFor::Switch).await.map(|_| true));
-        let changes_the_host = self.job.task == Task::Move || self.job.task.is_failover();
+        // After a promotion, no point could prove that nothing was written.
+        let has_left_a_point =
+            self.job.task == Task::Move || (self.job.task.is_failover() && !self.job.is_promotion());
         // Plain containers have no project, and so no unfinished or failed deploy.
         let is_deployed = self.project_info().await?.is_none_or(|info| info.project.phase == Phase::Deployed);
         // A run with volumes has one container, with the index 0.
         let is_nothing_up = self.reread().await?.runs.iter().all(|run| !run.is_up(0));
-        if !changes_the_host || !is_deployed || !is_nothing_up {
+        if !has_left_a_point || !is_deployed || !is_nothing_up {
             return Ok(false);
         }
 

@@ -11,6 +11,7 @@ mod gateway;
 mod host;
 mod leases;
 mod mail;
+pub mod mirrors;
 mod network;
 mod observer;
 mod options;

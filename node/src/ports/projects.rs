@@ -10,6 +10,7 @@ pub use longshore_proxy as proxy;
 use longshore_storage::BlobReader;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::mirrors::MirrorHost;
 use super::project_data::DataHost;
 use crate::docker::{BoxFuture, Confinement, ContainerDetails, EngineError};
 
@@ -59,6 +60,11 @@ pub struct InUse {
 pub trait ProjectHost: Send + Sync + 'static {
     /// Its part for data outside named volumes.
     fn data(&self) -> &dyn DataHost;
+    /// Its part for mirrored images. `None`: it has no engine.
+    fn mirrors(&self) -> Option<&dyn MirrorHost> {
+        None
+    }
+
     /// Creates a network for a project, unless it exists. Fails if an external one is missing.
     fn ensure_network<'a>(&'a self, project: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()>;
     /// The project, of a fleet or of Compose, for which a network was created.

@@ -37,8 +37,8 @@ pub type VolumeResult<'a, T> = BoxFuture<'a, Result<T, VolumeError>>;
 
 /// Access to an engine's named volumes, and to the containers that use them.
 pub trait VolumeHost: Send + Sync + 'static {
-    /// The files of a `local` volume without options. Others are never read: one that is not
-    /// mounted looks like an empty folder.
+    /// The files of a `local` volume without options, or of one in a mirrored image. Others are
+    /// never read: one that is not mounted looks like an empty folder.
     fn open<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>>;
     /// The same while the engine is away, from where the engine last had its volumes.
     fn open_without_engine<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>>;

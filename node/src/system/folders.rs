@@ -1,9 +1,10 @@
 //! The folders of projects as volumes. All calls block.
 //!
 //! The volume `NAME/data/PATH` is `projects/NAME/data/PATH` in the data folder. That is a folder, a
-//! file, or a link to the user's own folder or file.
+//! file, or a link to the user's own folder or file. A link into a mirrored image counts as the
+//! node's own folder.
 //!
-//! Must never: write to, or remove, what such a link points to.
+//! Must never: write to, or remove, the user's own folder or file.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,6 +20,9 @@ use super::host_paths;
 use super::project_files::make_private;
 use crate::ports::{FolderState, Located};
 
+/// The folder with the copies of mirrored images, in the data folder.
+pub(super) const IMAGES_FOLDER: &str = "mirrors";
+
 /// Treats the folders of projects on this host as volumes.
 #[derive(Debug, Clone)]
 pub(super) struct Folders(PathBuf);
@@ -27,9 +31,26 @@ fn is_absolute(volume: &str) -> bool {
     volume_folder(volume).is_some_and(|(_, path)| absolute_path(path).is_some())
 }
 
+/// Frees the space of a volume in an image that may stay for its other volumes. If the image is not
+/// mounted, the files go with the image.
+pub(super) fn remove_from_image(folder: &Path) {
+    let _ = fs::remove_dir_all(folder);
+}
+
+/// The path that a container mounts, for a folder of the node that may stand for a single file.
+fn own_path(folder: PathBuf) -> PathBuf {
+    let single = folder.join(SINGLE_FILE);
+    if fs::symlink_metadata(&single).is_ok_and(|found| found.is_file()) { single } else { folder }
+}
+
 impl Folders {
     pub(super) fn new(data_dir: &Path) -> Self {
         Self(std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join("projects"))
+    }
+
+    /// Whether a path is in a mirrored image of this node.
+    pub(super) fn is_in_an_image(&self, path: &Path) -> bool {
+        path.starts_with(self.0.with_file_name(IMAGES_FOLDER))
     }
 
     fn entry(&self, volume: &str) -> io::Result<PathBuf> {
@@ -55,12 +76,11 @@ impl Folders {
         let is_beneath_link = entry.ancestors().skip(1).take_while(|it| *it != self.0).any(Path::is_symlink);
         match fs::symlink_metadata(&entry) {
             _ if is_beneath_link => Ok((entry, FolderState::Missing)),
-            Ok(found) if found.is_symlink() => Ok((fs::read_link(&entry)?, FolderState::InPlace)),
-            Ok(_) => {
-                let single = entry.join(SINGLE_FILE);
-                let is_single = fs::symlink_metadata(&single).is_ok_and(|found| found.is_file());
-                Ok((if is_single { single } else { entry }, FolderState::Own))
-            }
+            Ok(found) if found.is_symlink() => match fs::read_link(&entry)? {
+                target if self.is_in_an_image(&target) => Ok((own_path(target), FolderState::Own)),
+                target => Ok((target, FolderState::InPlace)),
+            },
+            Ok(_) => Ok((own_path(entry), FolderState::Own)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok((entry, FolderState::Missing)),
             Err(error) => Err(error),
         }
@@ -76,7 +96,10 @@ impl Folders {
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         let real = match path.canonicalize() {
             _ if state == FolderState::Missing => return Ok(None),
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            // An image that is not mounted has not lost its folders.
+            Err(error) if error.kind() == ErrorKind::NotFound && !self.is_in_an_image(&path) => {
+                return Ok(None);
+            }
             real => real.map_err(named)?,
         };
         let is_restored = state == FolderState::Own && path.ends_with(SINGLE_FILE);
@@ -121,6 +144,15 @@ impl Folders {
             .try_for_each(|folder| rustix::fs::syncfs(fs::File::open(folder)?).map_err(Into::into))
     }
 
+    /// Lets the folder stand for `path` in a mirrored image. Fails if it stands for anything else.
+    pub(super) fn link_into_image(&self, volume: &str, path: &Path) -> io::Result<()> {
+        if fs::read_link(self.entry(volume)?).is_ok_and(|target| target == path) {
+            return Ok(());
+        }
+        // It needs no sync: each mount makes it again.
+        std::os::unix::fs::symlink(path, self.new_entry(volume)?)
+    }
+
     pub(super) fn exchange(&self, volume: &str, other: &str) -> io::Result<()> {
         rustix::fs::renameat_with(CWD, self.entry(volume)?, CWD, self.entry(other)?, RenameFlags::EXCHANGE)?;
         Ok(rustix::fs::syncfs(fs::File::open(&self.0)?)?)
@@ -131,6 +163,10 @@ impl Folders {
         let entry = self.entry(volume)?;
         match self.resolve(volume)?.1 {
             FolderState::Missing => Ok(()),
+            FolderState::Own if entry.is_symlink() => {
+                remove_from_image(&fs::read_link(&entry)?);
+                fs::remove_file(entry)
+            }
             FolderState::Own if entry.is_dir() => fs::remove_dir_all(entry),
             FolderState::Own | FolderState::InPlace => fs::remove_file(entry),
         }

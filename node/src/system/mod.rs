@@ -24,6 +24,7 @@ mod host_paths;
 mod listening;
 mod lock;
 mod mail;
+mod mirrors;
 mod network;
 mod notify;
 mod process;

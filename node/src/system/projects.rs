@@ -11,11 +11,13 @@ use longshore_storage::BlobReader;
 use zeroize::Zeroizing;
 
 use super::folders::Folders;
+use super::mirrors::LocalMirrors;
 use super::project_data::LocalData;
 use super::project_files::ProjectFiles;
 use super::proxy::ProxyProcess;
 use super::{forwarding, listening, project_secrets};
 use crate::docker::{BollardEngine, BoxFuture, Confinement, ContainerDetails, ContainerEngine, EngineError};
+use crate::ports::mirrors::MirrorHost;
 use crate::ports::{DataHost, HostResult, InUse, Place, PortConnection, ProjectHost, proxy};
 
 /// The real [`ProjectHost`].
@@ -27,6 +29,7 @@ pub struct LocalHost {
     owner: String,
     files: ProjectFiles,
     data: LocalData,
+    mirrors: Option<LocalMirrors>,
     proxy: ProxyProcess,
     creating_network: tokio::sync::Mutex<()>,
     /// The two kinds of engines have different sockets, so this never changes.
@@ -44,6 +47,7 @@ impl LocalHost {
                 folders: Folders::new(&data_dir),
                 looking: Default::default(),
             },
+            mirrors: engine.clone().map(|engine| LocalMirrors::new(data_dir.clone(), engine)),
             engine,
             owner,
             files,
@@ -74,6 +78,10 @@ fn text(path: PathBuf) -> String {
 }
 
 impl ProjectHost for LocalHost {
+    fn mirrors(&self) -> Option<&dyn MirrorHost> {
+        self.mirrors.as_ref().map(|mirrors| mirrors as _)
+    }
+
     fn data(&self) -> &dyn DataHost {
         &self.data
     }

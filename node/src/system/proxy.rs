@@ -19,7 +19,7 @@ use crate::host::awake;
 use crate::ports::{VERSION, proxy};
 
 /// The proxy's folder in the data folder, and its log there if systemd does not run it.
-const FOLDER: &str = "proxy";
+pub(super) const FOLDER: &str = "proxy";
 const LOG: &str = "proxy.log";
 /// How long a new proxy may take to answer, and the shortest time between two starts.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,8 +35,11 @@ const LAST_CHANCE: Duration = Duration::from_secs(1);
 
 /// Settings of its unit. It listens on low ports, adds addresses, tests the firewall, and reads in
 /// `/proc` which process has a port.
-const UNIT: [&str; 12] = [
+const UNIT: [&str; 14] = [
     "Description=Longshore's proxy for the published ports and the names of services",
+    // At a shutdown it ends after the servers of mirrored images, which end before the guard.
+    "Before=longshore-guard.service",
+    "After=network.target",
     "Restart=on-failure",
     "RestartSec=100ms",
     "LimitNOFILE=1048576",

@@ -12,7 +12,7 @@ use longshore_model::container::volume_folder;
 use longshore_volumes::{RealVolume, VolumeFiles};
 use rustix::fs::{CWD, RenameFlags};
 
-use super::folders::Folders;
+use super::folders::{Folders, remove_from_image};
 use super::{enforcer, guard};
 use crate::docker::{BollardEngine, BoxFuture, ContainerEngine, EngineError, VolumeUser};
 use crate::ports::{GuardReport, LeaseOrder, Pause, VolumeError, VolumeHost, VolumeResult};
@@ -82,6 +82,17 @@ impl LocalVolumes {
         folder.map_err(|why| VolumeError::NotCovered { volume: volume.to_owned(), why })
     }
 
+    /// Returns false if a container refers to the volume.
+    async fn remove_from_engine(&self, volume: &str) -> Result<bool, VolumeError> {
+        let folder = self.engine.volume_folder(volume).await?.and_then(Result::ok);
+        let is_gone = self.engine.remove_volume(volume).await?;
+        // The engine leaves the files of a volume that is a bind mount.
+        if let Some(folder) = folder.filter(|it| is_gone && Folders::new(&self.data_dir).is_in_an_image(it)) {
+            let _ = Runtime::blocking(move || remove_from_image(&folder)).await;
+        }
+        Ok(is_gone)
+    }
+
     async fn with_folders<T: Send + 'static>(
         &self,
         volume: &str,
@@ -143,7 +154,7 @@ impl VolumeHost for LocalVolumes {
     fn remove<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, ()> {
         Box::pin(async move {
             let is_gone = match volume_folder(volume) {
-                None => self.engine.remove_volume(volume).await?,
+                None => self.remove_from_engine(volume).await?,
                 Some(_) if !self.users(&[volume.to_owned()]).await?.is_empty() => false,
                 Some(_) => self.with_folders(volume, Folders::remove).await.map(|()| true)?,
             };

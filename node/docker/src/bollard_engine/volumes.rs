@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bollard::errors::Error as BollardError;
 use bollard::models::{ContainerInspectResponse, Volume, VolumeCreateRequest};
 use bollard::query_parameters::RemoveVolumeOptions;
-use longshore_model::container::SESSION_LABEL;
+use longshore_model::container::{MIRROR_LABEL, SESSION_LABEL};
 
 use super::super::classify::Subject;
 use super::super::{EngineError, VolumeUser};
@@ -22,6 +22,13 @@ pub(crate) type VolumeFolder = Result<PathBuf, String>;
 fn folder_of(volume: Volume) -> VolumeFolder {
     match volume.driver.as_str() {
         "local" if volume.options.is_empty() => Ok(volume.mountpoint.into()),
+        // Its folder exists only while the image is mounted, so it never looks empty.
+        "local"
+            if volume.labels.contains_key(MIRROR_LABEL)
+                && let Some(device) = volume.options.get("device") =>
+        {
+            Ok(device.into())
+        }
         "local" => Err(match volume.options.get("type") {
             Some(kind) if kind != "none" => format!("it is a mount of type {kind}"),
             _ => "it has driver options".to_owned(),

@@ -21,14 +21,13 @@ const MODE: u32 = 0o100_600;
 /// Requests that the kernel may queue, so that the server finds the next one without a wake-up.
 const QUEUED_MAX: u16 = 64;
 
+pub(crate) const NEEDS_FUSE: &str =
+    "mirrored volumes need root and FUSE: run `modprobe fuse`, or give this container the device";
+
 /// Opens a connection that is not mounted yet. It does not block.
 pub(crate) fn open_device() -> Result<File> {
     let opened = File::options().read(true).write(true).open("/dev/fuse").cannot("open /dev/fuse");
-    let device = opened.map_err(|error| {
-        error.hint(
-            "mirrored volumes need root and FUSE: run `modprobe fuse`, or give this container the device",
-        )
-    })?;
+    let device = opened.map_err(|error| error.hint(NEEDS_FUSE))?;
     rustix::io::ioctl_fionbio(&device, true).cannot("set up /dev/fuse")?;
     Ok(device)
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use longshore_mirror::{Channel, CopyId, LinkId, Replica};
 use rustix::event::{PollFd, PollFlags};
 
-use crate::folder::{Listener, SocketFolder};
+use crate::folder::{Listener, SocketFolder, link_socket};
 
 #[derive(Debug)]
 struct Link {
@@ -25,10 +25,6 @@ struct Link {
 pub(super) struct Links {
     pub(super) listener: Listener,
     open: Vec<Link>,
-}
-
-fn socket_name(copy: CopyId) -> String {
-    format!("{copy}.sock")
 }
 
 fn is_passing(error: &io::Error) -> bool {
@@ -57,7 +53,7 @@ impl Link {
 
 impl Links {
     pub(super) fn new(folder: &Path, copy: CopyId) -> Self {
-        Self { listener: Listener::new(folder, socket_name(copy)), open: Vec::new() }
+        Self { listener: Listener::new(folder, link_socket(copy)), open: Vec::new() }
     }
 
     /// Closes the connections of links that have ended, and opens the one that the replica wants.
@@ -69,7 +65,7 @@ impl Links {
 
         if let Some((id, mirror)) = replica.dial() {
             let folder = SocketFolder::open(self.listener.folder());
-            match folder.and_then(|folder| folder.connect(&socket_name(mirror.copy))) {
+            match folder.and_then(|folder| folder.connect(&link_socket(mirror.copy))) {
                 Ok(stream) => self.open.push(Link { id, stream, has_ended: false }),
                 Err(_) => replica.disconnect(id),
             }

@@ -38,6 +38,8 @@ pub const LABEL_PREFIX: &str = "dev.longshore.";
 pub const ACTOR_LABEL: &str = "dev.longshore.actor";
 /// Label with the session in which the container was created. Set like [`ACTOR_LABEL`].
 pub const SESSION_LABEL: &str = "dev.longshore.session";
+/// Label of a volume that is a folder in a mirrored image, with the id of the image's copy.
+pub const MIRROR_LABEL: &str = "dev.longshore.mirror";
 /// Label of the containers and networks of a project. Their host sets it.
 pub const PROJECT_LABEL: &str = "dev.longshore.project";
 /// See [`ContainerSpec::confine`]. Containers do not get this label.

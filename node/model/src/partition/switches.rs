@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use longshore_core::machine::ApplyContext;
+use longshore_core::machine::{ApplyContext, LogTime};
 use longshore_core::{FormatLevel, NodeId};
 
 use super::PartitionId;
@@ -43,11 +43,10 @@ impl PartitionState {
 
     /// `None`: the command reports no switch.
     fn before_switch(&self, command: &SessionCommand) -> Result<Option<BeforeSwitch>, SessionError> {
-        let SessionChange::Report { report: Report::Switch(_) | Report::SwitchBack { .. }, .. } =
-            command.change
-        else {
+        let SessionChange::Report { report, .. } = &command.change else { return Ok(None) };
+        if !matches!(report, Report::Switch(_) | Report::SwitchBack { .. } | Report::Promote { .. }) {
             return Ok(None);
-        };
+        }
         let Some(session) = self.sessions.get(&command.session) else { return Ok(None) };
         let before =
             session.job.as_ref().map(|job| self.projects.before_switch(&self.operations, session, job));
@@ -62,6 +61,7 @@ impl PartitionState {
         level: FormatLevel,
     ) {
         let job = before.as_ref().map(|before| before.job.clone());
+        let mirror_behind_since = before.as_ref().and_then(|before| before.mirror_behind_since);
         if level >= FormatLevel::V0_26
             && let Some((before, session)) = before.zip(self.sessions.get(name))
         {
@@ -78,12 +78,19 @@ impl PartitionState {
         if level >= FormatLevel::V0_16
             && let Some(job) = job
         {
-            self.follow_job(name, job, occasion, level);
+            self.follow_job(name, job, mirror_behind_since, occasion, level);
         }
     }
 
-    /// `job`: from before its switch.
-    fn follow_job(&mut self, name: &SessionId, job: DataJob, occasion: Occasion, level: FormatLevel) {
+    /// `job` and `mirror_behind_since` are those of [`BeforeSwitch`].
+    fn follow_job(
+        &mut self,
+        name: &SessionId,
+        job: DataJob,
+        mirror_behind_since: Option<LogTime>,
+        occasion: Occasion,
+        level: FormatLevel,
+    ) {
         let Some((project, session)) = self.projects.get_mut(name).zip(self.sessions.get_mut(name)) else {
             return;
         };
@@ -95,8 +102,9 @@ impl PartitionState {
             project.set_hooks_back(restored.map(|point| point.taken));
         }
 
-        let switched = match (step, source) {
-            (Step::Switch, Some(point)) if task.is_failover() => Switched::FailedOver(point.taken),
+        let time_of_the_data = source.map(|point| point.taken).or(mirror_behind_since);
+        let switched = match (step, time_of_the_data) {
+            (Step::Switch, Some(time)) if task.is_failover() => Switched::FailedOver(time),
             _ if task == Task::Move || task.is_failover() => Switched::Moved,
             _ => Switched::Restored,
         };

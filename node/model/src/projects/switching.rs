@@ -42,6 +42,8 @@ pub(super) type SavedProjects = BTreeMap<SessionId, BTreeMap<Slot, SavedProject>
 /// The state just before a command that may switch a project's volumes.
 pub(crate) struct BeforeSwitch {
     pub(crate) job: DataJob,
+    /// The job promotes a mirror that has been behind since this time.
+    pub(crate) mirror_behind_since: Option<LogTime>,
     /// How often the session has switched so far.
     switches: u32,
     /// What runs now. `None`: the project is not deployed.
@@ -145,8 +147,11 @@ impl Projects {
         }
 
         let runs = Vec::from_iter(operations.of_project(name));
+        let image = session.whole_image(&Vec::from_iter(operations.stateful(name)));
+        let stale_image = image.filter(|image| data_job.is_promotion() && !image.record.in_sync);
         Ok(BeforeSwitch {
             job: data_job.clone(),
+            mirror_behind_since: stale_image.map(|image| image.since),
             switches: session.switches,
             present: project.and_then(|project| SavedProject::of(project, &runs)),
             wanted: wanted.cloned(),
@@ -161,7 +166,7 @@ impl Projects {
         session: &Session,
         before: BeforeSwitch,
     ) {
-        let BeforeSwitch { job: data_job, switches, present, mut wanted } = before;
+        let BeforeSwitch { job: data_job, switches, present, mut wanted, .. } = before;
         let name = &session.name;
 
         // Save the services that ran on the old volumes, for an undo of this switch. If the project

@@ -325,6 +325,9 @@ impl Stored {
         // Planted bug: a removed session forgets which volumes have its data.
         longshore_core::mutant!("forget-the-names-of-volumes" => return false);
         let session = &self.session;
+        if !session.mirroring.images.is_empty() || !session.mirroring.discarded.is_empty() {
+            return true;
+        }
         let has_runs = context.operations.stateful(&session.name).next().is_some();
         context.level >= longshore_core::FormatLevel::V0_26
             && session.volumes.keys().any(|given| has_runs || context.places.contains_key(given))
@@ -334,7 +337,7 @@ impl Stored {
     /// engine, and its generations. These stay while [`Self::names_are_needed`]. The list of
     /// volumes to delete (`Session::retained`) is dropped, so no volume expires.
     pub(super) fn into_names(self, now: LogTime) -> Self {
-        let Session { name, home, switches, volumes, folders, generations, .. } = self.session;
+        let Session { name, home, switches, volumes, folders, generations, mirroring, .. } = self.session;
         let session = Session {
             changed: now,
             home,
@@ -342,6 +345,7 @@ impl Stored {
             volumes,
             folders,
             generations,
+            mirroring,
             ..Session::named(name.clone())
         };
         Self { session, archive: self.archive, ..Self::new(name) }

@@ -14,6 +14,7 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::job::{JobId, JobProgress};
 use super::last_point::{LastPoint, VolumeFate};
+use super::mirror::{IMAGE_BYTES_MAX, MirrorSetting};
 use super::point::{Point, PointId};
 use super::protection::Origins;
 use crate::added::Added;
@@ -65,6 +66,8 @@ pub struct BackupSettings {
     pub retention: Retention,
     /// Who has chosen the settings. Since release 0.29.0.
     pub origins: Added<Origins, 2>,
+    /// `None`: the volumes are not mirrored. Since release 0.30.0.
+    pub mirror: Added<Option<MirrorSetting>, 3>,
     /// `None`: the session's points are not copied to any target.
     pub offsite: Option<OffsitePolicy>,
     /// Time between two drills. `None`: there are no regular drills.
@@ -79,6 +82,7 @@ impl Default for BackupSettings {
             pause_ms: PAUSE_USUAL_MS,
             retention: Retention::default(),
             origins: Added::default(),
+            mirror: Added::default(),
             offsite: Some(OffsitePolicy::default()),
             drill_ms: Some(DRILL_USUAL_MS),
             is_warm: false,
@@ -94,6 +98,8 @@ pub enum BackupSetting {
     Offsite(Option<OffsitePolicy>),
     Drill(Option<u64>),
     Warm(bool),
+    /// Also lets a failed conversion be tried again at once. Since release 0.30.0.
+    Mirror(Option<MirrorSetting>),
 }
 
 /// The newest point that was copied to a target, and what else the session has there.
@@ -260,6 +266,12 @@ impl BackupChange {
     }
 }
 
+impl BackupSetting {
+    pub(super) fn is_about_the_mirror(&self) -> bool {
+        matches!(self, Self::Mirror(_))
+    }
+}
+
 impl BackupSettings {
     /// Whether this setting would change nothing.
     pub fn has(&self, setting: &BackupSetting) -> bool {
@@ -288,6 +300,10 @@ impl BackupSettings {
             BackupSetting::Offsite(policy) => self.offsite = policy,
             BackupSetting::Drill(every_ms) => self.drill_ms = every_ms,
             BackupSetting::Warm(is_warm) => self.is_warm = is_warm,
+            BackupSetting::Mirror(Some(setting)) if setting.size_bytes > IMAGE_BYTES_MAX => {
+                return Err("`mirror.size` is larger than an image can be");
+            }
+            BackupSetting::Mirror(setting) => *self.mirror = setting,
         }
         Ok(())
     }

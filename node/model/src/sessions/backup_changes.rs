@@ -16,6 +16,9 @@ use super::table::{Context, Replied};
 impl Session {
     /// Applies backup settings. A refusal leaves some of them applied, so call it on a copy.
     pub(super) fn configure(&mut self, settings: Vec<BackupSetting>) -> Replied {
+        if settings.iter().any(BackupSetting::is_about_the_mirror) {
+            self.mirroring.failed_conversion = None;
+        }
         let backup = &mut **self.backup;
         let former_offsite = backup.settings.offsite.clone();
         for setting in settings {

@@ -10,6 +10,7 @@ use super::backup::{BackupChange, BackupSetting};
 use super::failover::FailoverChange;
 use super::folder::FolderChange;
 use super::job::{JobId, JobProgress, Task};
+use super::mirror::{ImageCopyId, MirrorChange, Seal};
 use super::point::{Point, PointChange, PointId};
 use super::protection::Declaration;
 use super::record::{Consistency, PointPolicy, Session, Values};
@@ -109,12 +110,14 @@ pub enum SessionChange {
     },
     /// Applies the settings of a compose file.
     Declare(Box<Declaration>),
+    Mirror(MirrorChange),
 }
 
 impl SessionChange {
     /// The first format level at which all nodes can decode and apply this change.
     pub fn level(&self) -> FormatLevel {
         match self {
+            _ if self.is_about_mirrors() => FormatLevel::V0_30,
             Self::FollowDefault { .. } | Self::Declare(_) => FormatLevel::V0_29,
             Self::Failover(_) => FormatLevel::V0_27,
             Self::BeginWith { .. } | Self::Folder { .. } => FormatLevel::V0_26,
@@ -133,6 +136,19 @@ impl SessionChange {
             Self::Begin(request) if matches!(request.task, Task::AutoFailover { .. }) => FormatLevel::V0_11,
             Self::SetFailover { .. } | Self::Arm { .. } => FormatLevel::V0_11,
             _ => FormatLevel::V0_10,
+        }
+    }
+
+    fn is_about_mirrors(&self) -> bool {
+        match self {
+            Self::Mirror(_) => true,
+            Self::Configure { settings, .. } => settings.iter().any(BackupSetting::is_about_the_mirror),
+            Self::Declare(file) => file.settings.iter().any(BackupSetting::is_about_the_mirror),
+            Self::Begin(request) => request.is_conversion() || request.is_promotion(),
+            Self::Report { report, .. } => {
+                matches!(report, Report::StageInImage { .. } | Report::Promote { .. })
+            }
+            _ => false,
         }
     }
 
@@ -190,6 +206,18 @@ pub struct JobRequest {
     pub checked: Option<(Option<NodeId>, u64)>,
 }
 
+impl JobRequest {
+    /// A move without a target stays on its host: see [`DataJob::is_conversion`](super::DataJob::is_conversion).
+    pub(super) fn is_conversion(&self) -> bool {
+        self.task == Task::Move && self.target.is_none()
+    }
+
+    /// A failover without a point goes to the mirror.
+    pub(super) fn is_promotion(&self) -> bool {
+        self.task.is_failover() && self.source.is_none()
+    }
+}
+
 /// What the node of a step tells the log.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Report {
@@ -224,6 +252,18 @@ pub enum Report {
     /// After `Stage` or `TakeWarm`: the node has created these volumes under the names that users
     /// gave them. Since release 0.26.0.
     KeepNames(Vec<String>),
+    /// In place of `Stage`: the volumes are folders in a mirrored image. If that is a new one, it
+    /// gets this copy and this size. Since release 0.30.0, like the next.
+    StageInImage {
+        volumes: Vec<String>,
+        copy: ImageCopyId,
+        size_bytes: u64,
+    },
+    /// In place of `Switch`: the runs use the staged names for the folders of the sealed mirror.
+    Promote {
+        runs: Vec<RunPlan>,
+        seal: Seal,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -24,7 +24,7 @@ impl Encode for Session {
         (self.ttl_ms, self.changed, self.home, self.switches, &self.volumes).encode(encoder)?;
         (&self.retained, &self.previous, &self.points, &self.folders, &self.covered, &self.backup)
             .encode(encoder)?;
-        (&self.generations, &self.set_aside).encode(encoder)?;
+        (&self.generations, &self.set_aside, &self.mirroring).encode(encoder)?;
         (&self.last_attempt, &self.job, &self.ended).encode(encoder)
     }
 }
@@ -59,6 +59,7 @@ impl<Context> Decode<Context> for Session {
             backup: Decode::decode(decoder)?,
             generations: Decode::decode(decoder)?,
             set_aside: Decode::decode(decoder)?,
+            mirroring: Decode::decode(decoder)?,
             last_attempt: Decode::decode(decoder)?,
             job: Decode::decode(decoder)?,
             ended: Decode::decode(decoder)?,

@@ -183,18 +183,19 @@ impl Session {
 
         // No container has written to the new volumes yet, so the session gets an *idle epoch*,
         // whose end a failover need not wait for. But a switch back, in the step `Verify`, returns
-        // to volumes with writes that no point has.
+        // to volumes with writes that no point has, and so does a promotion.
         let knows_idle_epochs = context.level >= FormatLevel::V0_27;
-        let is_idle = knows_idle_epochs && data_job.step != Step::Verify;
+        let is_idle = knows_idle_epochs && data_job.step != Step::Verify && !data_job.is_promotion();
         let lease = if is_idle { self.home.map(|home| (home, new_idle_epoch(context))) } else { None };
         auto.set_lease(context, lease);
 
         // Below, clearing `last_attempt` makes the next point due at once.
         let has_restored_newest = data_job.source.as_ref().map(|point| point.id) == newest;
         match data_job.task {
-            // A move loses nothing, so all points stay usable.
+            // A move or a promotion discards nothing that a point has, so all points stay usable.
             Task::Move => {}
-            Task::AutoFailover { .. } if has_restored_newest => {
+            Task::Failover { .. } if data_job.is_promotion() => {}
+            Task::AutoFailover { .. } if has_restored_newest || data_job.is_promotion() => {
                 // Counts this failover, for the limit on failovers in a row.
                 let surplus = auto.happened.len().saturating_sub(FAILOVERS_MAX - 1);
                 auto.happened.drain(..surplus);

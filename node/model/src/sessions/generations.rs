@@ -7,6 +7,7 @@ use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
 use super::job::{Step, Task};
+use super::mirror::Mirroring;
 use super::record::{Generation, Generations, Retained, RetainedGeneration, Session, Start};
 use crate::container::ContainerSpec;
 use crate::operations::RunPlan;
@@ -77,7 +78,7 @@ impl Session {
 
     /// Whether its group stores it: it has a record, or the volume names of a removed one.
     pub fn is_stored(&self) -> bool {
-        self.version > 0 || !self.volumes.is_empty()
+        self.version > 0 || !self.volumes.is_empty() || **self.mirroring != Mirroring::default()
     }
 
     /// The name on the engine of the volume that users know as `given`.

@@ -105,6 +105,9 @@ pub struct DataJob {
     pub target: NodeId,
     /// The job is a failover that no operator has asked for, so `--max-loss` applies.
     pub is_bounded: Added<bool, 2>,
+    /// It is a move on the same host, which brings volumes into a mirrored image or out of one.
+    /// Since release 0.30.0.
+    pub is_conversion: Added<bool, 3>,
     /// The fleet has chosen the target, and may choose another one.
     pub may_retarget: bool,
     /// The point that is restored. For a new point: the one whose packs it may share.
@@ -204,7 +207,19 @@ impl DataJob {
 
     /// Whether it can still begin again on another target.
     pub fn can_retarget(&self) -> bool {
-        self.may_retarget && matches!(self.step, Step::Validate | Step::Fill | Step::Fence)
+        let has_only_one_target = *self.is_conversion || self.is_promotion();
+        let has_changed_nothing = matches!(self.step, Step::Validate | Step::Fill | Step::Fence);
+        self.may_retarget && has_changed_nothing && !has_only_one_target
+    }
+
+    /// Whether it is a failover to the mirror. That needs no point.
+    pub fn is_promotion(&self) -> bool {
+        self.task.is_failover() && self.source.is_none()
+    }
+
+    /// Whether its switch keeps the present data and state, and returns to no earlier time.
+    pub(super) fn keeps_the_data(&self) -> bool {
+        self.task == Task::Move || self.is_promotion()
     }
 
     /// Whether there are containers that must be stopped before the switch.

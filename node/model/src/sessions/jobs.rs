@@ -9,6 +9,7 @@ use longshore_core::machine::LogTime;
 use super::command::*;
 use super::job::{DataJob, EndedJob, JobId, JobProgress, Step, Task};
 use super::limits;
+use super::mirror::MirroredImage;
 use super::point::{HOLDERS_MAX, LABEL_BYTES_MAX, Point, PointId, PointReason};
 use super::record::*;
 use super::table::{Context, Replied, Stored, check_values};
@@ -82,6 +83,7 @@ impl Stored {
             id: context.id,
             step: request.task.steps()[0],
             holds_runs: request.task.holds_throughout(),
+            is_conversion: request.is_conversion().into(),
             task: request.task,
             began: now,
             runs: runs.iter().map(|run| run.run).collect(),
@@ -142,6 +144,17 @@ impl Stored {
             }
             Task::Fetch(_) => Route { source: None, target: request.required_target()? },
 
+            Task::Move if request.is_conversion() && context.level >= FormatLevel::V0_30 => {
+                Route { source: session.base_of_next_point(), target: home.ok_or(SessionError::NoVolumes)? }
+            }
+            Task::Failover { .. } | Task::AutoFailover { .. }
+                if request.is_promotion() && context.level >= FormatLevel::V0_30 =>
+            {
+                let runs = Vec::from_iter(context.operations.stateful(&session.name));
+                let mirror = session.whole_image(&runs).and_then(MirroredImage::mirror);
+                let target = mirror.filter(|node| request.target == Some(*node));
+                Route { source: None, target: target.ok_or(SessionError::Changed)? }
+            }
             Task::Move => {
                 let home = home.ok_or(SessionError::NoVolumes)?;
                 Route { source: session.base_of_next_point(), target: request.target_other_than(home)? }
@@ -246,14 +259,18 @@ impl Stored {
         }
 
         let is_move = data_job.task == Task::Move;
+        let is_promotion = data_job.is_promotion();
         match (data_job.step, report) {
             // Reports during a step.
             (_, Report::Progress(progress)) => {
                 data_job.progress = JobProgress { doing: clipped(progress.doing), ..progress }
             }
             (Step::Capture | Step::Stop | Step::Verify, Report::Hold(holds)) => self.hold(context, holds)?,
-            // These three decide the new volumes that the job fills, and reply with their names.
+            // These decide the new volumes that the job fills, and reply with their names.
             (Step::Fill, Report::Stage(volumes)) => return self.stage(context, volumes),
+            (Step::Fill, Report::StageInImage { volumes, copy, size_bytes }) => {
+                return self.stage_in_image(context, volumes, copy, size_bytes);
+            }
             (Step::Fill, Report::KeepNames(volumes)) => return self.session.keep_names(volumes),
             (Step::Fill, Report::TakeWarm(point)) => return self.session.take_warm(context.now, point),
             // The state for the switch arrives in parts.
@@ -274,12 +291,11 @@ impl Stored {
                 self.advance(context)
             }
             (Step::Capture | Step::Spread, Report::Captured(point)) => self.captured(context, *point)?,
-            (Step::Switch, Report::Switch(runs)) => {
-                let volumes_before = self.session.volumes.clone();
-                self.switch(context, runs)?;
-                // Records which mounted folders are restored copies from here on.
-                self.session.detach_folders(context, &volumes_before);
-                self.advance(context);
+            (Step::Switch, Report::Switch(runs)) if !is_promotion => {
+                self.end_switch(context, |stored, context| stored.switch(context, runs))?
+            }
+            (Step::Switch, Report::Promote { runs, seal }) => {
+                self.end_switch(context, |stored, context| stored.promote(context, runs, seal))?
             }
 
             // The step has failed, or its effect is taken back. `may_pass`: a retry may succeed.
@@ -298,6 +314,20 @@ impl Stored {
             _ => return Err(invalid("the report does not fit the step")),
         }
         Ok(SessionReply::Done)
+    }
+
+    /// Carries out a switch, and goes on to the next step.
+    fn end_switch(
+        &mut self,
+        context: &mut Context<'_>,
+        switch: impl FnOnce(&mut Self, &mut Context<'_>) -> Result<(), SessionError>,
+    ) -> Result<(), SessionError> {
+        let volumes_before = self.session.volumes.clone();
+        switch(self, context)?;
+        // Records which mounted folders are restored copies from here on.
+        self.session.detach_folders(context, &volumes_before);
+        self.advance(context);
+        Ok(())
     }
 
     /// Fails unless the stateful runs are those that the job knows, and where it knows them.
@@ -421,8 +451,10 @@ impl Stored {
     /// Replaces the job by its result, and gives up what it has staged.
     fn end(&mut self, now: LogTime, error: Option<String>) {
         let session = &mut self.session;
-        let Some(DataJob { id, task, step, target, began, .. }) = session.job.take() else { return };
+        let Some(data_job) = session.job.take() else { return };
         let error = error.map(clipped);
+        session.note_ended_mirror_job(&data_job, error.as_ref(), now);
+        let DataJob { id, task, step, target, began, .. } = data_job;
         if matches!(task, Task::Point { .. }) && error.is_some() {
             session.last_attempt = Some(PointAttempt { began, error: error.clone() });
         }

@@ -158,6 +158,8 @@ impl Session {
         // Writes that an earlier failover has set aside may be newer than the newest point.
         let point = self.newest_saved().unwrap_or_else(|| newest.clone());
         let task = Task::AutoFailover { epoch };
+        let mirror =
+            self.whole_image(runs).filter(|image| image.record.in_sync).and_then(MirroredImage::mirror);
         let runs = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
 
         // A failover that was called off as not needed does not count as a failure.
@@ -171,13 +173,18 @@ impl Session {
             return None;
         }
 
+        // The mirror has later writes than any point. Its node checks that, and if the job fails,
+        // the next one takes the point.
+        let mirror = mirror.filter(|node| failed.iter().all(|ended| ended.target != *node));
+        let targets = fleet.targets_from(self, &runs, Some(&point), home);
+        let mirror = mirror.filter(|node| targets.contains(node));
         // Prefer a target on which this failover has not failed (`None` sorts first), or else has
         // failed the longest ago.
         let last_try = |node: &NodeId| failed.iter().rposition(|ended| ended.target == *node);
-        let target = fleet.targets_from(self, &runs, Some(&point), home).into_iter().min_by_key(last_try)?;
+        let target = mirror.or_else(|| targets.into_iter().min_by_key(last_try))?;
         Some(JobRequest {
             task,
-            source: Some(point),
+            source: mirror.is_none().then_some(point),
             target: Some(target),
             // `--max-loss` applies. Releases before 0.16.0 lack this field.
             is_bounded: (fleet.level() >= FormatLevel::V0_16).into(),

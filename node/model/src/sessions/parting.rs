@@ -63,6 +63,7 @@ impl Stored {
                 let session = &mut self.session;
                 session.drop_retained_after_deletion(away, kept, now);
                 session.forget_all_volumes_but(kept);
+                session.drop_deleted_images();
 
                 // New names, so that a later project cannot mount what an absent node still has.
                 for given in renamed {
@@ -107,6 +108,15 @@ impl Session {
         if kept.is_empty() {
             self.home = None;
         }
+    }
+
+    /// Discards the mirrored images in which no volume is kept or retained.
+    fn drop_deleted_images(&mut self) {
+        let Self { mirroring, volumes, retained, .. } = self;
+        mirroring.drop_volumes(|node, name| {
+            let is_retained = retained.iter().any(|old| old.node == node && old.volume == name);
+            !is_retained && volumes.values().all(|kept| kept != name)
+        });
     }
 
     /// Marks the points with volumes as points of deleted data, so that they do not count as

@@ -9,6 +9,7 @@ use longshore_core::{Blob, NodeId};
 use super::backup::Backup;
 use super::folder::DetachedFolder;
 use super::job::{DataJob, EndedJob, JobId, Task};
+use super::mirror::Mirroring;
 use super::point::{POINTS_MAX, Point, PointId, PointReason};
 use super::set_aside::SetAside;
 use super::wait::{Term, Wait};
@@ -231,6 +232,8 @@ pub struct Session {
     pub generations: Added<Box<Generations>, 11>,
     /// The writes that failovers have left on old hosts, oldest first. Since release 0.27.0.
     pub set_aside: Added<Vec<SetAside>, 12>,
+    /// Its mirrored images. Since release 0.30.0.
+    pub mirroring: Added<Box<Mirroring>, 13>,
     pub last_attempt: Option<PointAttempt>,
     pub job: Option<DataJob>,
     /// The results of the last few jobs, oldest first.
@@ -261,6 +264,7 @@ impl Session {
             backup: Added::default(),
             generations: Added::default(),
             set_aside: Added::default(),
+            mirroring: Added::default(),
             last_attempt: None,
             job: None,
             ended: Vec::new(),

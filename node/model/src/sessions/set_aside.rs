@@ -54,7 +54,13 @@ impl Session {
             let returns_as_point = entry.point.is_some() && entry.point == restored_point;
             !returns_as_generation && !returns_as_point
         });
-        self.set_aside.extend(new_entry);
+        if let Some(entry) = new_entry {
+            self.add_set_aside(entry);
+        }
+    }
+
+    pub(super) fn add_set_aside(&mut self, entry: SetAside) {
+        self.set_aside.push(entry);
         let surplus = self.set_aside.len().saturating_sub(SET_ASIDE_MAX);
         self.set_aside.drain(..surplus);
     }

@@ -63,8 +63,8 @@ impl Stored {
         self.check_runs(context)?;
         let session = &self.session;
         let data_job = session.job.as_ref().ok_or(SessionError::Outdated)?;
-        // A move keeps the state. Any other switch would overwrite a change of it.
-        if data_job.task != Task::Move && data_job.version != session.version {
+        // A move and a promotion keep the state. Any other switch would overwrite a change of it.
+        if !data_job.keeps_the_data() && data_job.version != session.version {
             return Err(SessionError::Changed);
         }
         // An automatic failover is void if the home has returned meanwhile, and has bound the
@@ -120,8 +120,7 @@ impl Stored {
         }
         volumes.extend(data_job.staged.clone());
 
-        // A move keeps the present state.
-        let values = if data_job.task == Task::Move { None } else { Some(self.staged.clone()) };
+        let values = if data_job.keeps_the_data() { None } else { Some(self.staged.clone()) };
         Ok(Archived { generation: Generation { home: Some(data_job.target), runs, volumes }, values })
     }
 
@@ -257,6 +256,7 @@ impl Stored {
             self.previous = None;
         }
         self.unlist(|generation| generation.has(node, volume));
+        self.session.mirroring.drop_volumes(|home, name| home == node && name == volume);
         SessionReply::Done
     }
 }

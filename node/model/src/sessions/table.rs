@@ -462,6 +462,7 @@ impl Stored {
             SessionChange::Folder { on_engine, change } => {
                 self.session.change_folder(context, on_engine, change)
             }
+            SessionChange::Mirror(change) => self.session.change_mirror(context, change),
             SessionChange::Backup(change) => self.session.change_backup(context, change),
         };
         replied.map(Outcome::Kept)

@@ -72,8 +72,8 @@ impl Hosting {
         let (mut collected, mut last_error) = (None, None);
         loop {
             let has_projects = self.table.groups().iter().any(|group| !group.projects.is_empty());
-            let mut is_done = !has_projects;
-            if self.table.was_used() {
+            let mut is_done = !has_projects && !self.has_mirror_links();
+            if self.table.was_used() || self.has_mirror_links() {
                 let hosted = self.listed().await;
                 self.check_early();
                 let error = self.route().await.err();
@@ -175,6 +175,15 @@ impl Hosting {
         }
     }
 
+    /// Lets the proxy follow the notes of mirrored images.
+    pub(crate) fn route_mirrors(&self) {
+        self.wake.notify_one();
+    }
+
+    fn has_mirror_links(&self) -> bool {
+        self.copies.routes() != proxy::MirrorRoutes::default()
+    }
+
     /// Gives the proxy the present routes. Without projects there is no proxy.
     async fn route(&self) -> Result<proxy::Status, String> {
         let (_routing, host) = (self.routing.lock().await, &self.parts.host);
@@ -182,7 +191,10 @@ impl Hosting {
         let (groups, hosted) = (self.table.groups(), self.last_hosted());
         let mut projects = groups.iter().flat_map(|group| &group.projects);
         // The first container of a project may come before its routes.
-        if projects.all(|project| project.services.is_empty()) && !self.promised.lock().is_awaited() {
+        let has_no_services = projects.all(|project| project.services.is_empty());
+        // A proxy that outlives the node must not lose its links.
+        self.copies.load().await;
+        if has_no_services && !self.promised.lock().is_awaited() && !self.has_mirror_links() {
             host.end_proxy().await;
             *self.proxy.lock() = ProxyState::default();
             self.note_front(Default::default(), Default::default()).await;

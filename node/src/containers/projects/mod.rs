@@ -70,6 +70,7 @@ pub(crate) use self::requests::{LoggedRequest, OldRequest, RequestFilter};
 pub(crate) use self::table::GroupRoutes;
 use crate::containers::builds::BuildRunner;
 use crate::containers::images::Layers;
+use crate::containers::mirrors::Copies;
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, EngineError};
 use crate::fleet::ring::PartitionRouter;
@@ -113,6 +114,7 @@ pub(crate) struct HostingParts {
 /// node.
 pub(crate) struct Hosting {
     parts: HostingParts,
+    pub(crate) copies: Copies,
     table: table::Table,
     local: containers::Local,
     data: data::DataState,
@@ -145,6 +147,7 @@ pub(crate) struct Hosting {
 impl Hosting {
     pub(crate) fn new(parts: HostingParts) -> Arc<Self> {
         Arc::new(Self {
+            copies: Copies::new(Arc::clone(&parts.host), Arc::clone(&parts.disk)),
             parts,
             table: Default::default(),
             local: Default::default(),

@@ -36,6 +36,7 @@ struct Basis {
     promised: Addresses,
     health: Vec<(bool, bool)>,
     ingress: (bool, usize),
+    mirrors: proxy::MirrorRoutes,
 }
 
 /// What the routes of a project without a container here depend on, besides itself and its names.
@@ -101,8 +102,18 @@ impl Hosting {
         let promised = self.promised.lock().with(&[]);
         let (neighbours, health, ingress) =
             (self.following_nodes(), self.health_basis(&hosted), self.ingress_basis());
-        let basis =
-            Basis { versions, has_listed, default_ip, neighbours, withdrawn, promised, health, ingress };
+        let mirrors = self.copies.routes();
+        let basis = Basis {
+            versions,
+            has_listed,
+            default_ip,
+            neighbours,
+            withdrawn,
+            promised,
+            health,
+            ingress,
+            mirrors,
+        };
         self.routes.all.get(basis, || {
             let projects = Vec::from_iter(groups.iter().flat_map(|group| &group.projects));
             proxy::Routes { keeps_forwarding: !has_listed, ..self.routes(&projects, &hosted) }
@@ -127,11 +138,13 @@ impl Hosting {
                 .flat_map(|project| project.services.iter().map(move |service| (*project, service)))
         };
         let neighbours = self.following_nodes();
+        let mirrors = self.copies.routes();
         let nodes: BTreeSet<NodeId> = all()
             .flat_map(|(_, service)| &service.admitted)
             .map(|(node, _)| *node)
             .chain(all().filter_map(|(_, service)| Some(service.web.canary?.0)))
             .chain(neighbours.iter().copied())
+            .chain(mirrors.mirrors.values().chain(mirrors.homes.values()).copied().map(NodeId))
             .collect();
         let peers: BTreeMap<u64, SocketAddr> = core.group.with_state(|state| {
             let member =
@@ -162,7 +175,7 @@ impl Hosting {
             is_transparent: self.parts.proxy.is_transparent,
             // The rules of nodes that share a host would lead to each other's listeners.
             frees_ports: default_ip.is_none(),
-            mirrors: proxy::MirrorRoutes::default(),
+            mirrors,
         }
     }
 

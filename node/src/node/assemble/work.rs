@@ -226,6 +226,7 @@ impl Base<'_> {
             stop: self.tasks.clone(),
         });
         self.intake.responders.open(&points);
+        Runtime::run_task("resume mirrored images", points.clone().resume_mirrors());
         run_until_stopped("revival", &self.tasks, points.clone().revive());
         run_until_stopped(
             "catalog",

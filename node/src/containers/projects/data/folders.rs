@@ -99,9 +99,12 @@ impl Hosting {
             let label = if has_selinux && state == FolderState::Own { ",z" } else { "" };
             let access = if *read_only { "ro" } else { "rw" };
             // With `-v`, the engine creates a missing path, as it does for Compose.
-            match path.contains(':') || target.contains(':') {
-                true => bind(spec, &path, target, *read_only),
-                false => add(spec, "volume", format!("{path}:{target}:{access}{label}")),
+            // That must not happen in the place of a mirrored image that is not mounted.
+            let is_mirrored = self.copies.has(&volume_of(setup, &folder.path)) && !has_selinux;
+            if is_mirrored || path.contains(':') || target.contains(':') {
+                bind(spec, &path, target, *read_only);
+            } else {
+                add(spec, "volume", format!("{path}:{target}:{access}{label}"));
             }
         }
         Ok(())

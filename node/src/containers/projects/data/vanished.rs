@@ -178,6 +178,8 @@ impl Hosting {
 
     pub(super) async fn find(&self, volume: &str) -> Result<Found, EngineError> {
         let files = match self.data_host().files(volume).await {
+            // The image has its files, and the next start gives the engine its name again.
+            Ok(None) if self.copies.has(volume) => return Ok(Found::Unreadable),
             Ok(Some(files)) => files,
             Ok(None) => return Ok(Found::Missing),
             Err(EngineError::Host { .. }) => return Ok(Found::Unreadable),
@@ -288,6 +290,7 @@ impl Hosting {
     }
 
     async fn check_at(&self, volumes: &[&str], occasion: Occasion) -> Result<(), EngineError> {
+        self.copies.provide(volumes).await?;
         for volume in volumes {
             let is_noted = self.volume_notes().await.contains_key(*volume);
             if is_noted

@@ -223,6 +223,7 @@ impl NodeApi {
         let mut view = self.point_view(owner, &point);
         // Clients of all releases state this age as the loss.
         view.age_ms += Points::loss_before_ms(&draft.info.session, point.unix_ms);
+        let remarks = [draft.remarks.clone(), remarks].concat();
         Ok(Draft { source: Some((point, view)), runs, project, discards, remarks, ..draft })
     }
 
@@ -333,6 +334,9 @@ impl NodeApi {
                 );
             }
             _ => {}
+        }
+        if let Some(mirror) = self.mirror_for_failover(&mut draft, asked).await? {
+            return Ok(Draft { targets: vec![mirror.node], ..draft });
         }
         let (owner, point) = self.point_to_restore(&name, asked).await?;
         if owner.session.name != name {

@@ -2,6 +2,7 @@
 
 mod beside_compose;
 mod drafts;
+mod to_the_mirror;
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,87 @@
+//! Mirrored volumes on this node. `docs/design/mirror.md` explains the whole.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`serving`] | keeps the processes of one copy running, from its note alone |
+//! | [`tending`] | brings the notes and the log of a session into agreement |
+//! | [`staging`] | the steps of jobs that fill volumes in an image |
+//! | [`promotion`] | the steps of a failover to the mirror |
+//! | [`requests`] | what other nodes and users ask about copies |
+
+mod promotion;
+mod requests;
+mod serving;
+mod staging;
+mod tending;
+
+use std::collections::BTreeMap;
+
+use longshore_core::Instant;
+use parking_lot::Mutex;
+
+pub(crate) use self::requests::{CopyProgress, CopyView, MirrorAction, MirrorCall, MirrorRoom};
+use super::Points;
+use super::failure::Failure;
+use crate::containers::mirrors::Copies;
+use crate::core::turns::Turns;
+use crate::ports::mirrors::{CopyError, CopyId, MirrorHost, Order, Report};
+
+/// What [`Points`] has in memory for its copies.
+#[derive(Default)]
+pub(super) struct Mirrors {
+    /// By session: held while its notes and copies are created, changed or deleted.
+    turns: Turns,
+    /// Each has a task.
+    served: Mutex<BTreeMap<CopyId, Served>>,
+}
+
+/// What this process has seen of a copy.
+#[derive(Debug, Clone, Copy, Default)]
+struct Served {
+    /// When its note was last compared with the log.
+    refreshed: Option<Instant>,
+    /// Since when the home has been without a link to its mirror.
+    troubled_since: Option<Instant>,
+    /// Of a former home: whether it may have answered syncs that its promoted mirror lacks.
+    has_own_writes: Option<bool>,
+    /// The log has discarded it, so its task ends.
+    is_discarded: bool,
+}
+
+impl From<CopyError> for Failure {
+    fn from(error: CopyError) -> Self {
+        match error {
+            CopyError::Engine(error) => error.into(),
+            CopyError::Silent => Self::transient(error),
+            CopyError::Host(_) | CopyError::Lost(_) => Self::lasting(error),
+        }
+    }
+}
+
+impl Mirrors {
+    fn get(&self, copy: CopyId) -> Served {
+        self.served.lock().get(&copy).copied().unwrap_or_default()
+    }
+
+    fn update(&self, copy: CopyId, change: impl FnOnce(&mut Served)) {
+        if let Some(served) = self.served.lock().get_mut(&copy) {
+            change(served);
+        }
+    }
+}
+
+impl Points {
+    fn local_copies(&self) -> &Copies {
+        &self.lifecycle.hosting.copies
+    }
+
+    fn mirror_host(&self) -> Result<&dyn MirrorHost, CopyError> {
+        self.local_copies().host()
+    }
+
+    /// Gives an order to the server of a copy on this host. A refusal is an error too.
+    async fn order_copy(&self, copy: CopyId, order: Order) -> Result<Report, CopyError> {
+        let answer = self.mirror_host()?.order(copy, order).await?;
+        answer.refusal.map_or(Ok(answer.report), |why| Err(CopyError::Host(why)))
+    }
+}

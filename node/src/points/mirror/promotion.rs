@@ -1,0 +1,133 @@
+//! The steps of a failover to the mirror. It copies nothing: the mirror has the data, and the job
+//! only gives its folders the names of a new generation.
+
+use std::time::Duration;
+
+use longshore_core::Runtime;
+use longshore_model::operations::RunPlan;
+use longshore_model::sessions::*;
+
+use crate::containers::images::Sharing;
+use crate::containers::mirrors::CopyNote;
+use crate::points::Points;
+use crate::points::failure::Failure;
+use crate::points::progress::Progress;
+use crate::points::runner::Attempt;
+use crate::points::validate::MissingImages;
+use crate::ports::mirrors::{self, Contents, CopyId, Order};
+
+/// How long the old home's last sync may take. One that hangs has answered nobody.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The image that has all volumes of a session's runs.
+fn image_of(info: &SessionInfo) -> Result<&MirroredImage, Failure> {
+    let image = info.session.whole_image(&Vec::from_iter(&info.runs));
+    image.ok_or_else(|| Failure::lasting("no mirror has all volumes of the project"))
+}
+
+impl Points {
+    /// This host's copy of the session's image, if that is its mirror.
+    fn own_mirror(&self, info: &SessionInfo) -> Result<CopyId, Failure> {
+        let mirror = image_of(info)?.record.mirror.filter(|mirror| mirror.node == self.core.me.0);
+        mirror.map(|mirror| mirror.copy).ok_or_else(|| Failure::lasting("it is not the mirror"))
+    }
+
+    /// Fails unless this host's mirror could be promoted, and the containers could start on it.
+    pub(in crate::points) async fn validate_promotion(
+        self: &std::sync::Arc<Self>,
+        info: &SessionInfo,
+        images: MissingImages,
+    ) -> Result<(), Failure> {
+        let status = self.order_copy(self.own_mirror(info)?, Order::Look).await?.status;
+        if let Some(doubt) = status.doubt {
+            return Err(Failure::lasting(format!("the mirror cannot be trusted: {doubt}")));
+        }
+        if status.contents != Contents::Whole {
+            return Err(Failure::lasting("the mirror has not finished catching up"));
+        }
+
+        let sharing = (images == MissingImages::Pull).then_some(Sharing::Alone);
+        let hosting = &self.lifecycle.hosting;
+        let runs = Vec::from_iter(info.runs.iter().map(RunPlan::of));
+        for container in runs.iter().map(|run| &run.spec.container) {
+            // The old home may have been the only node with the mounted files. A point has them too.
+            if hosting.provide_for_a_restore(container, None).await.is_err()
+                && let Some(point) = info.session.newest()
+            {
+                Box::pin(self.restore_blobs(&*self.source(point).await?, &Progress::new())).await?;
+            }
+            hosting.provide_for_a_restore(container, sharing).await?;
+        }
+        Box::pin(self.check_paths(info, &runs)).await?;
+        self.check_names_and_ports(&runs, Some(info)).await
+    }
+}
+
+impl Attempt {
+    /// The step `Fill`: lets the log name the volumes of the new generation.
+    pub(in crate::points) async fn name_promoted_volumes(&self) -> Result<Report, Failure> {
+        let volumes = self.info.volumes();
+        let given_names = volumes.iter().map(|name| self.info.session.given_name(name).to_owned()).collect();
+        self.report(Report::Stage(given_names)).await?;
+        Ok(Report::Done)
+    }
+
+    /// Ends the step `Stop`, on the old home: syncs what the containers have left in the page cache.
+    /// If the mirror may lack any of it, the log learns that before the switch.
+    pub(in crate::points) async fn sync_before_promotion(&self) -> Result<(), Failure> {
+        let points = &self.points;
+        let image = image_of(&self.info)?;
+        let copy = image.id();
+        // An image that is not mounted has nothing to sync, and may be the reason for the failover.
+        let _ = Runtime::timeout(SYNC_TIMEOUT, points.mirror_host()?.sync(copy)).await;
+
+        let Ok(mirrors::Report { status, .. }) = points.order_copy(copy, Order::Look).await else {
+            return Ok(());
+        };
+        let has_gone_on_alone = status.doubt.is_none() && status.progress != mirrors::Progress::Mirrored;
+        let record = image_of(&self.reread().await?)?.record;
+        if has_gone_on_alone && record.in_sync {
+            let proposal = Proposal { version: record.version, change: RecordChange::Behind };
+            let change = SessionChange::Mirror(MirrorChange::Propose { image: copy, proposal });
+            points.change(&self.info.session.name, change).await?;
+        }
+        Ok(())
+    }
+
+    /// The step `Switch`: seals the mirror, and returns the report that promotes it.
+    pub(in crate::points) async fn promote(&self) -> Result<Report, Failure> {
+        let points = &self.points;
+        let name = &self.info.session.name;
+        // The log may have to adopt a later record that only the mirror still has.
+        points.tend_mirrors(name).await?;
+        let _turn = points.mirrors.turns.take(name.to_string()).await;
+        let info = points.refresh_copies(name).await?.ok_or(SessionError::Unknown)?;
+        let copy = points.own_mirror(&info)?;
+        let record = image_of(&info)?.record;
+
+        // Without the note, the engine would create empty volumes with the new names.
+        let note =
+            points.local_copies().note(copy).ok_or_else(|| Failure::lasting("the mirror has no copy yet"))?;
+        points.save_note(CopyNote { promised: self.job.staged.values().cloned().collect(), ..note }).await?;
+
+        points.order_copy(copy, Order::Observe(record)).await?;
+        let sealed = points.order_copy(copy, Order::Seal { version: record.version }).await;
+        let whole_until_ms = sealed
+            .map_err(|error| Failure::from(error).at("cannot promote the mirror"))?
+            .status
+            .whole_until_ms;
+        let is_older_than_a_point = info.session.newest().is_some_and(|point| whole_until_ms < point.unix_ms);
+        if *self.job.is_bounded && is_older_than_a_point {
+            return Err(Failure::lasting("the mirror is older than the newest backup"));
+        }
+
+        let mut runs = Vec::from_iter(info.runs.iter().map(RunPlan::of));
+        for container in runs.iter_mut().map(|run| &mut run.spec.container) {
+            for (given, staged) in &self.job.staged {
+                rename_volume(container, info.session.engine_name(given), staged);
+            }
+            Box::pin(points.lifecycle.hosting.note_restored_files(container)).await?;
+        }
+        Ok(Report::Promote { runs, seal: Seal { version: record.version, whole_until_ms } })
+    }
+}

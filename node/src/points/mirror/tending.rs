@@ -1,0 +1,267 @@
+//! Brings this host's notes and the log of a session into agreement: it creates and deletes copies,
+//! reports what they ask for, and chooses the mirror of a home.
+//!
+//! Only a home that has mounted its image replaces its mirror. So the fleet deletes no mirror whose
+//! home is dead or damaged.
+//!
+//! Must never: delete a copy that the log has not discarded. A log can be restored to an earlier
+//! time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
+use longshore_model::comeback::Subject;
+use longshore_model::operations::{Kept, RunPlan, SessionId};
+use longshore_model::sessions::*;
+
+use crate::containers::mirrors::CopyNote;
+use crate::points::Points;
+use crate::points::calls::Duty;
+use crate::points::failure::Failure;
+use crate::ports::mirrors::{CopyId, GROUP_BYTES, Mount, Order, TRIAL_COPY};
+
+/// A home that has had no link to its mirror for so long takes another host, if there is one.
+const GIVE_UP_AFTER: Duration = Duration::from_mins(5);
+const TASK_END_POLL: Duration = Duration::from_millis(50);
+
+pub(super) fn new_copy_id() -> CopyId {
+    CopyId(Runtime::random_u64().max(TRIAL_COPY.0 + 1))
+}
+
+impl Points {
+    /// This is [`Duty::Mirror`].
+    pub(in crate::points) async fn tend_mirrors(self: &Arc<Self>, name: &SessionId) -> Result<(), Failure> {
+        let _turn = self.mirrors.turns.take(name.to_string()).await;
+        let Some(info) = self.refresh_copies(name).await? else { return Ok(()) };
+
+        let mut changes = Vec::new();
+        for image in &info.session.mirroring.images {
+            if let Some(copy) = image.copy_on(self.core.me) {
+                changes.extend(self.news_of_copy(&info, image, copy).await);
+            }
+        }
+        let own_discarded =
+            info.session.mirroring.discarded.iter().filter(|old| old.member.node == self.core.me.0);
+        for discarded in own_discarded {
+            match self.delete_copy(discarded).await {
+                Ok(()) => changes.push(MirrorChange::Forget(discarded.member.copy)),
+                Err(failure) => tracing::debug!(%failure, "cannot delete a copy of an image; retrying"),
+            }
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+
+        let mut outcome = Ok(());
+        for change in changes {
+            outcome = outcome.and(self.change(name, SessionChange::Mirror(change)).await.map(drop));
+        }
+        // The other nodes need not wait for the leader's reminder.
+        let after = self.refresh_copies(name).await?;
+        let mirrors = after.iter().flat_map(|info| &info.session.mirroring.images);
+        let own_mirrors =
+            mirrors.filter(|image| image.home() == self.core.me).filter_map(MirroredImage::mirror);
+        for node in own_mirrors {
+            self.remind(node, name, Duty::Mirror);
+        }
+        outcome
+    }
+
+    /// Reads a session, and updates the notes of its copies on this host. It creates the missing
+    /// mirrors. The caller has the session's turn.
+    pub(super) async fn refresh_copies(
+        self: &Arc<Self>,
+        name: &SessionId,
+    ) -> Result<Option<SessionInfo>, Failure> {
+        self.local_copies().load().await;
+        let info = self.session(name).await?;
+        for session in info.iter().map(|info| &info.session) {
+            for image in &session.mirroring.images {
+                if let Some(copy) = image.copy_on(self.core.me) {
+                    self.refresh_note(session, image, copy).await?;
+                }
+            }
+        }
+        for note in self.local_copies().notes().iter().filter(|note| note.session == *name) {
+            self.mirrors.update(note.copy, |served| served.refreshed = Some(Instant::now()));
+        }
+        Ok(info)
+    }
+
+    async fn refresh_note(
+        self: &Arc<Self>,
+        session: &Session,
+        image: &MirroredImage,
+        copy: CopyId,
+    ) -> Result<(), Failure> {
+        let known = self.local_copies().note(copy);
+        match &known {
+            // The log was restored to a time before a promotion.
+            Some(known) if known.image.record.term > image.record.term => return Ok(()),
+            Some(_) => {}
+            // Only the job that fills an image creates its home.
+            None if image.id() == copy && !session.uses_image(image) && session.job.is_some() => {
+                return Ok(());
+            }
+            None if image.id() == copy => {}
+            None => {
+                if let Err(failure) = self.create_copy(copy, image).await {
+                    let fault = CopyFault { kind: CopyFaultKind::Host, why: failure.text };
+                    self.local_copies().set_fault(copy, Some(fault));
+                    return Ok(());
+                }
+            }
+        }
+
+        let setting = session.mirror_setting().filter(|_| session.uses_image(image));
+        let note = CopyNote {
+            session: session.name.clone(),
+            copy,
+            image: image.clone(),
+            size_bytes: setting.map_or(0, |setting| setting.size_bytes.next_multiple_of(GROUP_BYTES)),
+            // A home has the promised names in its image.
+            promised: known.filter(|_| image.id() != copy).map(|known| known.promised).unwrap_or_default(),
+        };
+        self.save_note(note).await
+    }
+
+    pub(super) async fn create_copy(&self, copy: CopyId, image: &MirroredImage) -> Result<(), Failure> {
+        let host = self.mirror_host()?;
+        host.room().await?;
+        Ok(host.create(copy, image.record, image.size_bytes).await?)
+    }
+
+    pub(super) async fn save_note(self: &Arc<Self>, note: CopyNote) -> Result<(), Failure> {
+        let copy = note.copy;
+        let routes = self.local_copies().routes();
+        self.local_copies().save(copy, Some(note)).await?;
+        self.serve_copy(copy);
+        if routes != self.local_copies().routes() {
+            self.lifecycle.hosting.route_mirrors();
+        }
+        Ok(())
+    }
+
+    /// What the log lacks about one copy on this host.
+    async fn news_of_copy(
+        &self,
+        info: &SessionInfo,
+        image: &MirroredImage,
+        copy: CopyId,
+    ) -> Vec<MirrorChange> {
+        let id = image.id();
+        let mut changes = Vec::new();
+        // The text may have the free space, which changes all the time.
+        let fault = self.local_copies().fault(copy);
+        if fault.as_ref().map(|fault| fault.kind) != image.fault_of(self.core.me).map(|fault| fault.kind) {
+            changes.push(MirrorChange::Fault { image: id, node: self.core.me, fault });
+        }
+        if id == copy && image.superseded.is_some() {
+            let verdict = self.mirrors.get(copy).has_own_writes;
+            changes.extend(verdict.map(|has_own_writes| MirrorChange::Settle { image: id, has_own_writes }));
+        }
+
+        let propose = |change| MirrorChange::Propose {
+            image: id,
+            proposal: Proposal { version: image.record.version, change },
+        };
+        let report = self.order_copy(copy, Order::Look).await.ok();
+        let is_serving = report.as_ref().is_some_and(|report| matches!(report.mount, Mount::Mounted { .. }));
+        match report.map(|report| report.status) {
+            Some(status)
+                if status.record.term == image.record.term && status.record.is_after(&image.record) =>
+            {
+                changes.push(MirrorChange::Adopt(status.record));
+            }
+            Some(status) if let Some(proposal) = status.proposal => {
+                changes.push(MirrorChange::Propose { image: id, proposal });
+            }
+            Some(_) if is_serving => changes.extend(self.change_of_mirror(info, image).await.map(propose)),
+            _ => {}
+        }
+        changes
+    }
+
+    /// Gives the image of the present generation a mirror, or a better one, and takes that of a
+    /// retained generation away.
+    async fn change_of_mirror(&self, info: &SessionInfo, image: &MirroredImage) -> Option<RecordChange> {
+        let session = &info.session;
+        if !session.uses_image(image) {
+            // A job in the step `Verify` may switch back to it.
+            let is_needless = image.record.mirror.is_some() && session.job.is_none();
+            return is_needless.then_some(RecordChange::SetMirror(None));
+        }
+        let runs: Vec<&Kept> = info.runs.iter().collect();
+        if session.present_image(&runs).is_none_or(|present| present.id() != image.id()) {
+            return None;
+        }
+
+        let is_given_up = image.mirror().is_some_and(|mirror| self.is_given_up_as_mirror(image, mirror));
+        let is_working = image.mirror().is_some_and(|mirror| image.fault_of(mirror).is_none());
+        if is_working && !is_given_up {
+            return None;
+        }
+        let candidates = self.mirror_candidates(info, self.core.me).await.ok()?;
+        let node = image.next_mirror(&candidates, is_given_up, info.now)?;
+        Some(RecordChange::SetMirror(Some(Member { node: node.0, copy: new_copy_id() })))
+    }
+
+    fn is_given_up_as_mirror(&self, image: &MirroredImage, mirror: NodeId) -> bool {
+        let is_staying = self.core.group.with_state(|state| {
+            state.membership.get(mirror).is_some_and(|node| node.standing.is_member() && !node.is_draining())
+        });
+        let troubled_since = self.mirrors.get(image.id()).troubled_since;
+        !is_staying || troubled_since.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER)
+    }
+
+    /// The nodes that could be the mirror of a session on `home`, the best first. Those on which it
+    /// would lack nothing come before the others.
+    pub(crate) async fn mirror_candidates(
+        &self,
+        info: &SessionInfo,
+        home: NodeId,
+    ) -> Result<Vec<NodeId>, Failure> {
+        let session = &info.session;
+        let project = self.router.project(&session.name).await?;
+        let runs = Vec::from_iter(info.runs.iter().map(RunPlan::of));
+        let subject = Subject { session, project: project.as_ref().map(|info| &*info.project), runs: &runs };
+        let complete = self.targets_of(subject, session.newest(), Some(home));
+
+        let mut nodes = self
+            .ranked(self.fleet(), session, &runs, session.newest(), Some(home))
+            .map_err(Failure::lasting)?;
+        nodes.sort_by_key(|node| !complete.contains(node));
+        Ok(nodes)
+    }
+
+    /// Whether jobs may put volumes into images: all nodes know how, and one could be the mirror.
+    pub(crate) fn can_mirror(&self) -> bool {
+        let has_second_host = self.core.group.with_state(|state| state.membership.members().nth(1).is_some());
+        has_second_host && self.router.knows(FormatLevel::V0_30)
+    }
+
+    async fn delete_copy(&self, discarded: &DiscardedCopy) -> Result<(), Failure> {
+        let copy = discarded.member.copy;
+        let note = self.local_copies().note(copy);
+        if note.as_ref().is_some_and(|note| note.image.record.term > discarded.term) {
+            return Err(Failure::lasting(format!("the copy {copy} was promoted, and the log does not know")));
+        }
+        // This fails while a container that is no run of the session uses a volume.
+        for volume in note.iter().filter(|note| note.is_home()).flat_map(|note| note.image.volumes.keys()) {
+            self.volume_host()?.remove(volume).await?;
+        }
+
+        // The task would start the processes again.
+        self.mirrors.update(copy, |served| served.is_discarded = true);
+        while self.mirrors.served.lock().contains_key(&copy) {
+            Runtime::sleep(TASK_END_POLL).await;
+        }
+        self.mirror_host()?.remove(copy).await?;
+        self.local_copies().save(copy, None).await?;
+        self.local_copies().set_fault(copy, None);
+        self.lifecycle.hosting.route_mirrors();
+        tracing::info!(%copy, "deleted a copy of a mirrored image");
+        Ok(())
+    }
+}

@@ -1,0 +1,66 @@
+//! The port to the copies of mirrored images on a host, and to the processes that serve them.
+
+pub use longshore_mirror::{Contents, CopyId, Doubt, Progress, Record, Role, Status, Trouble};
+pub use longshore_mirror_server::{Answer, GROUP_BYTES, Mount, Order, Report};
+
+use crate::docker::{BoxFuture, EngineError};
+
+/// The copy with which `doctor` tries a mount. It does not grow.
+pub const TRIAL_COPY: CopyId = CopyId(1);
+
+/// Why a call of [`MirrorHost`] has failed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum CopyError {
+    /// The host lacks something. The text names the remedy.
+    #[error("{0}")]
+    Host(String),
+    /// The files of the copy are gone, or cannot be opened.
+    #[error("{0}")]
+    Lost(String),
+    #[error("the mirror's process does not answer")]
+    Silent,
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// What all calls of the port return.
+pub type CopyResult<'a, T> = BoxFuture<'a, Result<T, CopyError>>;
+
+/// The copies of mirrored images on a host. All calls can be repeated.
+pub trait MirrorHost: Send + Sync + 'static {
+    /// Fails if this host cannot serve a copy. Otherwise returns the bytes that are free for one.
+    fn room(&self) -> CopyResult<'_, u64>;
+
+    /// Creates the files of a copy, unless it exists.
+    fn create(&self, copy: CopyId, record: Record, size: u64) -> CopyResult<'_, ()>;
+
+    /// Whether processes serve the copy. They outlive the node. Do not call it beside
+    /// [`Self::start`].
+    fn is_served(&self, copy: CopyId) -> CopyResult<'_, bool>;
+
+    /// Starts the processes of a copy, and waits until they answer.
+    fn start(&self, copy: CopyId) -> CopyResult<'_, ()>;
+
+    fn order(&self, copy: CopyId, order: Order) -> CopyResult<'_, Answer>;
+
+    /// Ends the processes of a copy, and deletes its files.
+    fn remove(&self, copy: CopyId) -> CopyResult<'_, ()>;
+
+    /// Lets a volume, or a project's folder, stand for a folder in the mounted image. That must
+    /// exist, unless it `is_new`. Fails if the name stands for anything else.
+    fn attach<'a>(&'a self, volume: ImageVolume<'a>, is_new: bool) -> CopyResult<'a, ()>;
+
+    /// Returns when all that was written to the mounted image is synced.
+    fn sync(&self, copy: CopyId) -> CopyResult<'_, ()>;
+}
+
+/// A volume that is a folder in an image.
+#[derive(Debug, Clone, Copy)]
+pub struct ImageVolume<'a> {
+    /// Its name on the engine.
+    pub name: &'a str,
+    pub session: &'a str,
+    pub copy: CopyId,
+    /// Relative to the root of the image.
+    pub folder: &'a str,
+}
