@@ -75,11 +75,18 @@ install_files() {
     for name in $UNITS; do
         sed "s|/usr/bin/longshore|$FOLDER/longshore|" "$here/$name" >"$root/etc/systemd/system/$name"
     done
+    # needrestart would take a mirrored volume away from its containers after an upgrade.
+    if [ -d "$root/etc/needrestart/conf.d" ]; then
+        # shellcheck disable=SC2016 # Perl's variable.
+        echo '$nrconf{override_rc}{qr(^longshore-mirror-)} = 0;' >"$root/etc/needrestart/conf.d/longshore.conf"
+    fi
     echo "$(echo "$version" | head -n 1) is installed as $root$FOLDER/longshore"
 }
 
 activate() {
     [ ! -e /usr/bin/longshore ] || echo "warning: it takes the place of /usr/bin/longshore; upgrades of that package have no effect"
+    (PATH=/usr/sbin:/sbin:/usr/bin:/bin && command -v mkfs.ext4 >/dev/null) ||
+        echo "warning: mkfs.ext4 is missing, so this host cannot mirror volumes; install the package e2fsprogs"
     if [ ! -d /run/systemd/system ]; then
         echo "systemd does not run here. After \`longshore init\` or \`join\`, have your service manager run \`longshore serve\` and \`longshore guard\`."
         return 0
