@@ -109,7 +109,9 @@ impl LocalMirrors {
         let mut command = Command::new(if is_in_systemd { Path::new("systemd-run") } else { program });
         if is_in_systemd {
             command.args(["--quiet", "--collect", &format!("--unit=longshore-mirror-{copy}")]);
-            command.args(UNIT.map(|setting| format!("--property={setting}"))).arg(program);
+            command.args(UNIT.map(|setting| format!("--property={setting}")));
+            // At a shutdown, nothing else keeps a disk that is mounted with `nofail`.
+            command.arg(format!("--property=RequiresMountsFor={:?}", self.data_dir)).arg(program);
         }
         command.args([server::COMMAND, "run", "--links"]).arg(self.links());
         if copy == TRIAL_COPY {
