@@ -80,9 +80,13 @@ cut_disk() {
 power_on_disk() {
     if ! has_lossy_disk "$1" || is_mounted "$dir/$1"; then return 0; fi
     lossy_disk on "$1"
+    share_mounts "$1"
     # A real host has these files in /run.
     rm -rf --one-file-system "$dir/$1/exec" "$dir/$1/process"
 }
+
+# share_mounts HOST: as systemd does. So a node in its unit's namespace sees the mirrored images that are mounted later.
+share_mounts() { mount --make-shared "$dir/$1"; }
 
 # Unlike `mountpoint`, this does not touch the file system, which may be frozen.
 is_mounted() { grep -qF " $1 " /proc/mounts; }

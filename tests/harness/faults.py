@@ -55,9 +55,9 @@ def all_links_cut(hosts: Hosts) -> contextlib.AbstractContextManager[None]:
 
 
 @contextlib.contextmanager
-def delayed(hosts: Hosts, number: int) -> Iterator[None]:
+def delayed(hosts: Hosts, number: int, delay_s: float = DELAY_S) -> Iterator[None]:
     """Holds what a host sends to the others."""
-    command = [*hosts.within(number), sys.executable, f"{HARNESS}/delay.py", str(QUEUE), str(DELAY_S)]
+    command = [*hosts.within(number), sys.executable, f"{HARNESS}/delay.py", str(QUEUE), str(delay_s)]
     others = ",".join(hosts.addresses[other - 1] for other in hosts.numbers if other != number)
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as queue:
         try:

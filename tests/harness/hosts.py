@@ -176,6 +176,10 @@ class Hosts(Fleet):
         """A proxy that was replaced goes on until its last connection ends."""
         return [process for process in self.daemons(number) if arguments_of(process)[1:2] == ["proxy"]]
 
+    def keepers(self, number: int) -> list[int]:
+        """Each copy of a mirrored image has one."""
+        return [process for process in self.daemons(number) if arguments_of(process)[1:3] == ["mirror", "run"]]
+
     def engine_process(self, number: int) -> int:
         return int((self.host_folder(number) / "docker.pid").read_text())
 
@@ -195,7 +199,11 @@ class Hosts(Fleet):
     def shut_down(self, number: int) -> None:
         """In the order of systemd."""
         self.stop_node(number)
-        terminate([self.guards[number].pid, *self.proxies(number), self.engine_process(number)], f"a daemon of p{number}")
+        engine = self.engine_process(number)
+        if keepers := self.keepers(number):
+            terminate([engine], f"dockerd of p{number}")
+            terminate(keepers, f"a keeper of p{number}")
+        terminate([self.guards[number].pid, *self.proxies(number), engine], f"a daemon of p{number}")
         self.sync_disk(number)
         self.power_off(number)
 
