@@ -521,8 +521,13 @@ impl Home {
         if next == local.header().size || !session.can_compare() || !self.throttle.allows_comparing() {
             return Ok(false);
         }
-        self.throttle.note_region();
-        session.phase = Phase::Comparing { next: session.send_comparison(local, next)? };
+        let region = session.send_comparison(local, next)?;
+        if region.is_blank {
+            self.throttle.note_blank_region();
+        } else {
+            self.throttle.note_region();
+        }
+        session.phase = Phase::Comparing { next: region.end };
         Ok(true)
     }
 
@@ -534,7 +539,7 @@ impl Home {
         }
         self.throttle.note_region();
         match session.send_comparison(local, offset) {
-            Ok(end) => session.checking = Some(end),
+            Ok(region) => session.checking = Some(region.end),
             // The link stays: a home with a bad sector needs its mirror all the more.
             Err(_) => {
                 self.has_unreadable_region = true;

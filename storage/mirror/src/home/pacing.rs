@@ -11,6 +11,8 @@ const BACKOFF_TICKS_MAX: u32 = ticks(30_000);
 const STABLE_TICKS: u32 = ticks(10_000);
 /// Regions that are compared in a tick in which the application reads or writes: 40 MiB a second.
 const BUSY_REGIONS_PER_TICK: u32 = 4;
+/// So many regions of zeros count as one. Nearly all were never written, and cost the disk nothing.
+const BLANK_REGIONS_PER_REGION: u32 = 16;
 
 /// The pause before the next link.
 #[derive(Debug, Default)]
@@ -52,6 +54,7 @@ impl Redial {
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     regions: u32,
+    blank_regions: u32,
     is_busy: bool,
     was_busy: bool,
 }
@@ -69,12 +72,35 @@ impl Throttle {
         self.regions += 1;
     }
 
+    pub(super) fn note_blank_region(&mut self) {
+        self.blank_regions += 1;
+    }
+
     pub(super) fn allows_comparing(&self) -> bool {
-        !(self.is_busy || self.was_busy) || self.regions < BUSY_REGIONS_PER_TICK
+        let regions = self.regions + self.blank_regions / BLANK_REGIONS_PER_REGION;
+        !(self.is_busy || self.was_busy) || regions < BUSY_REGIONS_PER_TICK
     }
 
     /// The routine check is in no hurry: 10 MiB a second.
     pub(super) fn allows_checking(&self) -> bool {
         self.regions == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn busy_home_compares_unused_space_much_faster_than_data() {
+        let regions_in_a_tick = |note: fn(&mut Throttle)| {
+            let mut throttle = Throttle::default();
+            throttle.note_request();
+            std::iter::from_fn(|| throttle.allows_comparing().then(|| note(&mut throttle)))
+                .take(1_000)
+                .count()
+        };
+        assert_eq!(regions_in_a_tick(Throttle::note_region), 4);
+        assert_eq!(regions_in_a_tick(Throttle::note_blank_region), 64);
     }
 }

@@ -10,7 +10,7 @@ use crate::header::Checkpoint;
 use crate::local::{Local, REGION_CHUNKS};
 use crate::record::Member;
 use crate::status::Trouble;
-use crate::wire::{Channel, Hello, LinkId, PROTOCOL_VERSION, Request};
+use crate::wire::{Channel, ChunkHash, Hello, LinkId, PROTOCOL_VERSION, Request};
 
 /// Comparisons that may be under way, so that both disks read at the same time.
 const COMPARISONS_MAX: u32 = 4;
@@ -73,6 +73,13 @@ pub(super) struct Session {
     /// The fewest unsent chunks since a flush has begun to wait for them.
     least_unsent: Option<u64>,
     comparisons: u32,
+}
+
+/// A part of the image whose hashes were sent.
+pub(super) struct Region {
+    pub(super) end: u64,
+    /// It has only zeros.
+    pub(super) is_blank: bool,
 }
 
 impl Session {
@@ -222,14 +229,15 @@ impl Session {
         self.comparisons < COMPARISONS_MAX
     }
 
-    /// Sends the hashes of the region at `offset`, and returns its end.
-    pub(super) fn send_comparison(&mut self, local: &mut Local, offset: u64) -> Result<u64, Trouble> {
+    /// Sends the hashes of the region at `offset`.
+    pub(super) fn send_comparison(&mut self, local: &mut Local, offset: u64) -> Result<Region, Trouble> {
         let chunk_bytes = local.tuning.chunk_bytes as u64;
         let chunks = ((local.header().size - offset) / chunk_bytes).min(REGION_CHUNKS as u64);
         let hashes = local.hash_chunks(offset, chunks as usize).map_err(|_| Trouble::Unreadable)?;
+        let is_blank = hashes.iter().all(|hash| *hash == ChunkHash::default());
         self.channel.send(&Request::Compare { offset, hashes, is_check: self.is_streaming() }, &[]);
         self.comparisons += 1;
-        Ok(offset + chunks * chunk_bytes)
+        Ok(Region { end: offset + chunks * chunk_bytes, is_blank })
     }
 
     /// Marks the chunks of a region that differ.
