@@ -104,6 +104,7 @@ fn formats_of_points_match_the_records() {
         "copy-fact",
         CopyFact { session: "shop".into(), age_ms: Some(514), proved_ago_ms: Some(515) },
     )]);
+    check_mirrors(&mut records);
     let gap = Gap { session: "shop".into(), what: "what".into(), hint: "hint".into(), is_failure: true };
     let replies = vec![("gap", Ok(vec![gap])), ("failure", Err(Failure::transient("why")))];
     records.check(replies, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
@@ -111,6 +112,40 @@ fn formats_of_points_match_the_records() {
     with_content.runs[0].image_content = Some([6; 32]).into();
     records.check_stored(vec![("payload", payload()), ("payload-image-content", with_content)]);
     records.finish();
+}
+
+/// Since release 0.30.0.
+fn check_mirrors(records: &mut Records) {
+    use super::mirror::{CopyProgress, CopyView, MirrorAction, MirrorCall, MirrorRoom};
+    let act = |action| Call::Mirror(MirrorCall::Act { session: payload().session, action });
+    let calls = each![
+        ("mirror-look", Call::Mirror(MirrorCall::Look(longshore_mirror::CopyId(520)))),
+        ("mirror-room", Call::Mirror(MirrorCall::Room)),
+        ("mirror-try-mount", Call::Mirror(MirrorCall::TryMount)),
+        ("mirror-trust", act(MirrorAction::Trust)),
+        ("mirror-renew", act(MirrorAction::Renew)),
+        ("mirror-check", act(MirrorAction::Check)),
+    ];
+    records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
+    let view = CopyView {
+        is_served: true,
+        size_bytes: 521,
+        cannot_grow: Some("full".into()),
+        trouble: Some("silent".into()),
+        doubt: Some("doubt".into()),
+        whole_until_ms: Some(522),
+        ..CopyView::default()
+    };
+    let progress = [
+        CopyProgress::Comparing { done_bytes: 523 },
+        CopyProgress::CatchingUp { missing_bytes: 524 },
+        CopyProgress::Mirrored,
+        CopyProgress::Following,
+    ];
+    records.check_standard(vec![(
+        "mirror-replies",
+        (Duty::Mirror, view, progress, MirrorRoom { free_bytes: 525 }),
+    )]);
 }
 
 #[test]

@@ -156,6 +156,8 @@ impl Session {
                 error.map(|error| FailedConversion { error: error.clone(), ended: now, was_disruptive });
         }
 
+        // Planted bug: the mirror of an abandoned promotion stays sealed.
+        longshore_core::mutant!("never-lift-a-seal" => return);
         // The mirror may be sealed, and only a new version lets it follow its home again.
         if job.is_promotion() && job.step == Step::Switch {
             let at_target = |image: &&mut MirroredImage| image.mirror() == Some(job.target);

@@ -300,6 +300,58 @@ fn check_protection(records: &mut Records) {
     records.check_stored(vec![("with-origins", declined)]);
 }
 
+/// Since release 0.30.0.
+fn check_mirrors(records: &mut Records) {
+    let image = ImageCopyId(480);
+    let home = Member { node: NODE.0, copy: image };
+    let mirror = Member { node: 481, copy: ImageCopyId(482) };
+    let record = Record { mirror: Some(mirror), ..Record::new(483, home, longshore_mirror::Mode::Manual) };
+    let fault = CopyFault { kind: CopyFaultKind::Lost, why: "why".into() };
+    let seal = Seal { version: 484, whole_until_ms: 485 };
+    let proposal = Proposal { version: 486, change: RecordChange::SetMirror(Some(mirror)) };
+    let changes = [
+        MirrorChange::Propose { image, proposal },
+        MirrorChange::Adopt(record),
+        MirrorChange::Fault { image, node: NODE, fault: Some(fault.clone()) },
+        MirrorChange::Settle { image, has_own_writes: true },
+        MirrorChange::Forget(image),
+    ];
+    records.check_standard(vec![("mirror-changes", changes.map(SessionChange::Mirror))]);
+    records.check_standard(each![
+        (
+            "stage-in-image",
+            Report::StageInImage { volumes: vec!["data".into()], copy: image, size_bytes: 487 }
+        ),
+        ("promote", Report::Promote { runs: vec![run()], seal }),
+    ]);
+    let setting = Some(MirrorSetting { size_bytes: 488 });
+    let kinds = [CopyFaultKind::Host, CopyFaultKind::Lost, CopyFaultKind::Doubted];
+    let record_changes = [RecordChange::InSync, RecordChange::Behind];
+    records.check_standard(vec![("mirror-words", (BackupSetting::Mirror(setting), kinds, record_changes))]);
+
+    let mut mirrored = session();
+    *mirrored.backup.settings.mirror = setting;
+    mirrored.job = mirrored.job.map(|job| DataJob { is_conversion: true.into(), ..job });
+    **mirrored.mirroring = Mirroring {
+        images: vec![MirroredImage {
+            record,
+            size_bytes: 489,
+            volumes: [("data.g3".to_owned(), "data.g2".to_owned())].into(),
+            since: LogTime(490),
+            since_ms: 491,
+            faults: [(NODE, (fault, LogTime(492)))].into(),
+            superseded: Some(Superseded { seal, generation: 493, switched: LogTime(494), switched_ms: 495 }),
+        }],
+        discarded: vec![DiscardedCopy { member: mirror, term: 496 }],
+        failed_conversion: Some(FailedConversion {
+            error: "why".into(),
+            ended: LogTime(497),
+            was_disruptive: true,
+        }),
+    };
+    records.check_stored(vec![("with-mirror", mirrored)]);
+}
+
 #[test]
 fn formats_of_sessions_match_the_records() {
     use SessionError::*;
@@ -310,6 +362,7 @@ fn formats_of_sessions_match_the_records() {
     check_failover(&mut records);
     check_generations(&mut records);
     check_protection(&mut records);
+    check_mirrors(&mut records);
     let info = SessionInfo { session: session(), runs: Vec::new(), values: values(), now: LogTime(442) };
     records.check_stored(vec![("info", info)]);
     let taken = Task::Point { reason: PointReason::Policy, label: None, consistency: Consistency::Pause };

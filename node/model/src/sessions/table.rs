@@ -257,6 +257,8 @@ impl Sessions {
             changed: now,
             backup: Box::new(backup).into(),
             ended: std::mem::take(&mut stored.session.ended),
+            // Their copies exist, and only this record can let them go.
+            mirroring: std::mem::take(&mut stored.session.mirroring),
             labels: saved.labels,
             policy: saved.policy,
             quota_bytes: saved.quota_bytes,

@@ -38,8 +38,8 @@ pub(super) struct Mirrors {
 /// What this process has seen of a copy.
 #[derive(Debug, Clone, Copy, Default)]
 struct Served {
-    /// When its note was last compared with the log.
-    refreshed: Option<Instant>,
+    /// Its note was compared with the log.
+    has_read_the_log: bool,
     /// Since when the home has been without a link to its mirror.
     troubled_since: Option<Instant>,
     /// Of a former home: whether it may have answered syncs that its promoted mirror lacks.

@@ -157,14 +157,11 @@ impl Supervisor {
     /// Starts the processes if that is due, and returns whether it has.
     async fn start(&mut self, note: &CopyNote) -> Result<bool, CopyError> {
         self.is_attached = false;
-        if note.is_home() {
-            self.stop_users(note).await?;
-            // The mirror may have been promoted. A home that goes on alone before it learns that
-            // can no longer prove that it has no writes of its own.
-            let has_read_the_log = self.points.mirrors.get(self.copy).refreshed.is_some();
-            if !has_read_the_log && self.began.elapsed() < ALONE_AFTER {
-                return Ok(false);
-            }
+        // The mirror may have been promoted. A home that goes on alone before it learns that can no
+        // longer prove that it has no writes of its own.
+        let has_read_the_log = self.points.mirrors.get(self.copy).has_read_the_log;
+        if note.is_home() && !has_read_the_log && self.began.elapsed() < ALONE_AFTER {
+            return Ok(false);
         }
 
         let pause = match self.started {
@@ -173,12 +170,17 @@ impl Supervisor {
             _ => RESTART_PAUSE,
         };
         self.started = Some((Instant::now(), pause));
+        if note.is_home() {
+            self.stop_users(note).await?;
+        }
         self.points.mirror_host()?.start(self.copy).await.map(|()| true)
     }
 
     /// Stops the containers whose file system has failed. The engine keeps a volume's mount until
     /// its last container has ended, so all must have before one starts on the next mount.
     async fn stop_users(&self, note: &CopyNote) -> Result<(), CopyError> {
+        // Planted bug: the containers keep a file system whose requests all fail.
+        longshore_core::mutant!("keep-a-dead-mount" => return Ok(()));
         let Some(host) = self.points.volumes.as_deref() else { return Ok(()) };
         let volumes = Vec::from_iter(note.image.volumes.keys().cloned());
         let users = host.users(&volumes).await.map_err(|error| match error {
@@ -262,7 +264,7 @@ impl Supervisor {
         };
         let is_fault_on_record = self.points.local_copies().fault(self.copy).is_some()
             == note.image.fault_of(self.points.core.me).is_some();
-        let has_read_the_log = self.points.mirrors.get(self.copy).refreshed.is_some();
+        let has_read_the_log = self.points.mirrors.get(self.copy).has_read_the_log;
         let is_idle =
             has_read_the_log && is_fault_on_record && report.is_some_and(|it| is_at_rest(&it.status));
 

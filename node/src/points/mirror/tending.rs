@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
+use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::comeback::Subject;
 use longshore_model::operations::{Kept, RunPlan, SessionId};
 use longshore_model::sessions::*;
@@ -84,7 +84,7 @@ impl Points {
             }
         }
         for note in self.local_copies().notes().iter().filter(|note| note.session == *name) {
-            self.mirrors.update(note.copy, |served| served.refreshed = Some(Instant::now()));
+            self.mirrors.update(note.copy, |served| served.has_read_the_log = true);
         }
         Ok(info)
     }
@@ -168,6 +168,10 @@ impl Points {
         };
         let report = self.order_copy(copy, Order::Look).await.ok();
         let is_serving = report.as_ref().is_some_and(|report| matches!(report.mount, Mount::Mounted { .. }));
+        // Planted bug: a home that cannot be used replaces the mirror, which has the only good data.
+        longshore_core::mutant!("replace-the-mirror-of-a-lost-home" => if id == copy && !is_serving {
+            changes.extend(self.change_of_mirror(info, image).await.map(propose));
+        });
         match report.map(|report| report.status) {
             Some(status)
                 if status.record.term == image.record.term && status.record.is_after(&image.record) =>

@@ -2,6 +2,7 @@
 
 mod backups;
 mod generations;
+mod mirrors;
 mod retention;
 mod waits;
 

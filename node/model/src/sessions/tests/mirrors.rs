@@ -1,0 +1,308 @@
+//! Mirrored images through conversions, restores, promotions and expiry.
+
+use super::*;
+
+const FIRST: ImageCopyId = ImageCopyId(101);
+const MIRROR: ImageCopyId = ImageCopyId(102);
+const SECOND: ImageCopyId = ImageCopyId(103);
+const WHOLE_UNTIL_MS: u64 = 7_000;
+
+impl Log {
+    /// A session whose volume is in an image on [`HOME`], with a mirror on [`OTHER`] in sync.
+    fn mirrored() -> Self {
+        let mut log = Self::new();
+        log.set_mirror(Some(MirrorSetting::default()));
+        log.begin_without_a_point(Task::Move, None).unwrap();
+        log.fill_image(FIRST);
+        log.until(None);
+        log.propose(RecordChange::SetMirror(Some(Member { node: OTHER.0, copy: MIRROR }))).unwrap();
+        log.propose(RecordChange::InSync).unwrap();
+        log
+    }
+
+    fn set_mirror(&mut self, setting: Option<MirrorSetting>) {
+        let settings = vec![BackupSetting::Mirror(setting)];
+        self.change(SessionChange::Declare(Box::new(Declaration { settings, ..Default::default() })))
+            .unwrap();
+    }
+
+    fn begin_without_a_point(
+        &mut self,
+        task: Task,
+        target: Option<NodeId>,
+    ) -> Result<SessionReply, SessionError> {
+        let request = JobRequest {
+            task,
+            source: None,
+            target,
+            is_bounded: false.into(),
+            may_retarget: true,
+            checked: None,
+        };
+        self.change(SessionChange::Begin(Box::new(request)))
+    }
+
+    /// Takes the present job through its step `Fill`, with the volume in an image.
+    fn fill_image(&mut self, copy: ImageCopyId) {
+        self.until(Some(Step::Fill));
+        self.report(Report::StageInImage { volumes: vec!["data".into()], copy, size_bytes: 1 << 30 })
+            .unwrap();
+        self.report(Report::Done).unwrap();
+    }
+
+    fn image(&self) -> Option<MirroredImage> {
+        let info = self.info();
+        info.session.whole_image(&Vec::from_iter(&info.runs)).cloned()
+    }
+
+    fn needs_conversion(&self) -> bool {
+        let info = self.info();
+        info.session.needs_conversion(&Vec::from_iter(&info.runs))
+    }
+
+    fn propose(&mut self, change: RecordChange) -> Result<SessionReply, SessionError> {
+        let image = self.image().unwrap();
+        let proposal = Proposal { version: image.record.version, change };
+        self.change(SessionChange::Mirror(MirrorChange::Propose { image: image.id(), proposal }))
+    }
+
+    fn begin_promotion(&mut self, is_off: bool) {
+        self.begin_without_a_point(Task::Failover { is_off }, Some(OTHER)).unwrap();
+        self.until(Some(Step::Switch));
+    }
+
+    fn promote_at(&mut self, version: u64) -> Result<SessionReply, SessionError> {
+        let mut run = run();
+        rename_volume(&mut run.spec.container, "data", &self.info().session.job.unwrap().staged["data"]);
+        self.report(Report::Promote {
+            runs: vec![run],
+            seal: Seal { version, whole_until_ms: WHOLE_UNTIL_MS },
+        })
+    }
+
+    fn fail_over_to_the_mirror(&mut self, is_off: bool) {
+        self.begin_promotion(is_off);
+        self.promote_at(self.image().unwrap().record.version).unwrap();
+        self.until(None);
+    }
+
+    fn discarded(&self) -> Vec<ImageCopyId> {
+        self.info().session.mirroring.discarded.iter().map(|old| old.member.copy).collect()
+    }
+
+    fn forget_retained(&mut self) {
+        for Retained { node, volume, .. } in self.info().session.retained {
+            self.change(SessionChange::Forget { node, volume }).unwrap();
+        }
+    }
+}
+
+#[test]
+fn conversion_brings_the_volume_into_an_image_and_out_again() {
+    let mut log = Log::new();
+    assert!(!log.needs_conversion());
+    log.set_mirror(Some(MirrorSetting::default()));
+    assert!(log.needs_conversion());
+
+    let mut log = Log::mirrored();
+    assert!(!log.needs_conversion());
+    assert_eq!((log.place().0, log.info().session.retained[0].volume.as_str()), (HOME, "data"));
+    log.forget_retained();
+    assert_eq!(log.discarded(), []);
+
+    log.set_mirror(None);
+    assert!(log.needs_conversion());
+    log.begin_without_a_point(Task::Move, None).unwrap();
+    log.until(None);
+    assert_eq!((log.image(), log.needs_conversion(), log.discarded()), (None, false, vec![]));
+    log.forget_retained();
+    assert_eq!(log.discarded(), [MIRROR, FIRST], "the image goes with its last volume");
+}
+
+#[test]
+fn conversion_copies_only_the_volumes_that_the_image_lacks() {
+    let mut log = Log::mirrored();
+    let present = log.place().1.remove(0);
+    log.forget_retained();
+    log.begin_without_a_point(Task::Move, None).unwrap();
+    log.until(Some(Step::Fill));
+    let volumes = vec!["data".into(), "more".into()];
+    let staged = log.report(Report::StageInImage { volumes, copy: SECOND, size_bytes: 1 << 30 });
+    let Ok(SessionReply::Staged(staged)) = staged else { panic!("{staged:?}") };
+    assert_eq!(staged["data"], present);
+    assert_eq!(
+        Vec::from_iter(log.image().unwrap().volumes.into_keys()),
+        [present.clone(), staged["more"].clone()]
+    );
+
+    log.report(Report::Failed { error: "no room".into(), may_pass: false }).unwrap();
+    log.forget_retained();
+    assert_eq!(Vec::from_iter(log.image().unwrap().volumes.into_keys()), [present]);
+    assert_eq!(log.discarded(), []);
+}
+
+#[test]
+fn conversion_that_has_stopped_the_containers_is_not_repeated_soon() {
+    for (step, waits_for_a_deploy) in [(Step::Fill, false), (Step::CatchUp, true)] {
+        let mut log = Log::new();
+        log.set_mirror(Some(MirrorSetting::default()));
+        log.begin_without_a_point(Task::Move, None).unwrap();
+        log.until(Some(step));
+        log.report(Report::Failed { error: "no room".into(), may_pass: false }).unwrap();
+        assert!(log.info().session.conversion_must_pause(LogTime(1_000)));
+        assert_eq!(log.info().session.conversion_must_pause(LogTime(3_600_000)), waits_for_a_deploy);
+        log.set_mirror(Some(MirrorSetting::default()));
+        assert!(!log.info().session.conversion_must_pause(LogTime(1_000)));
+    }
+}
+
+#[test]
+fn restore_fills_a_new_image_and_an_undo_returns_to_the_old_one() {
+    let mut log = Log::mirrored();
+    log.begin(Task::Restore, HOME).unwrap();
+    log.fill_image(SECOND);
+    assert_eq!(log.image().unwrap().id(), FIRST);
+    log.until(None);
+    assert_eq!((log.image().unwrap().id(), log.image().unwrap().mirror()), (SECOND, None));
+
+    log.begin(Task::Undo, HOME).unwrap();
+    log.until(None);
+    assert_eq!(log.image().unwrap().id(), FIRST);
+    log.forget_retained();
+    assert_eq!(log.discarded(), [SECOND]);
+}
+
+#[test]
+fn promotion_keeps_the_state_and_leaves_the_old_copy_with_the_retained_generation() {
+    let mut log = Log::mirrored();
+    let old = log.image().unwrap();
+    log.begin_promotion(true);
+    log.set("meanwhile");
+    assert!(log.report(Report::Switch(vec![run()])).is_err(), "only a sealed mirror may be switched to");
+    log.promote_at(old.record.version).unwrap();
+
+    let new = log.image().unwrap();
+    assert_eq!((new.id(), new.home(), new.record.term), (MIRROR, OTHER, 2));
+    assert!(new.volumes.values().eq(old.volumes.values()) && new.volumes.keys().ne(old.volumes.keys()));
+    assert_eq!(log.place().2, ["meanwhile"]);
+    let left = log.info().session.mirroring.images[0].clone();
+    assert_eq!((left.id(), left.mirror(), &left.volumes), (FIRST, None, &old.volumes));
+    assert!(left.record.is_after(&old.record));
+    assert_eq!(log.discarded(), []);
+
+    log.until(None);
+    log.forget_retained();
+    assert_eq!((log.discarded(), log.image().unwrap().id()), (vec![FIRST], MIRROR));
+}
+
+#[test]
+fn promotion_sets_aside_exactly_what_the_old_home_may_have_written_alone() {
+    let set_aside =
+        |log: &Log| Vec::from_iter(log.info().session.set_aside.iter().map(|it| (it.node, it.from_ms)));
+    for has_own_writes in [false, true] {
+        let mut log = Log::mirrored();
+        log.fail_over_to_the_mirror(true);
+        assert_eq!(set_aside(&log), []);
+        log.change(SessionChange::Mirror(MirrorChange::Settle { image: FIRST, has_own_writes })).unwrap();
+        assert_eq!(set_aside(&log), Vec::from_iter(has_own_writes.then_some((HOME, WHOLE_UNTIL_MS))));
+    }
+
+    let mut behind = Log::mirrored();
+    behind.propose(RecordChange::Behind).unwrap();
+    behind.fail_over_to_the_mirror(true);
+    assert_eq!(set_aside(&behind), [(HOME, WHOLE_UNTIL_MS)]);
+
+    let mut stopped_first = Log::mirrored();
+    stopped_first.fail_over_to_the_mirror(false);
+    let settle = MirrorChange::Settle { image: FIRST, has_own_writes: true };
+    stopped_first.change(SessionChange::Mirror(settle)).unwrap();
+    assert_eq!(set_aside(&stopped_first), []);
+}
+
+#[test]
+fn home_cannot_lift_a_seal_and_an_abandoned_promotion_does() {
+    let mut log = Log::mirrored();
+    let sealed = log.image().unwrap().record.version;
+    log.begin_promotion(true);
+    assert_eq!(log.propose(RecordChange::Behind), Err(SessionError::Busy));
+    assert_eq!(log.propose(RecordChange::SetMirror(None)), Err(SessionError::Busy));
+    assert_eq!(log.promote_at(sealed - 1), Err(SessionError::Changed));
+
+    log.report(Report::Failed { error: "changed".into(), may_pass: false }).unwrap();
+    let record = log.image().unwrap().record;
+    assert_eq!((record.version, record.in_sync, log.place().0), (sealed + 1, false, HOME));
+}
+
+#[test]
+fn only_a_job_on_the_mirrors_node_promotes() {
+    let mut log = Log::mirrored();
+    assert!(log.propose(RecordChange::Promote { is_by_operator: true }).is_err());
+    let failover = Task::Failover { is_off: true };
+    assert_eq!(log.begin_without_a_point(failover.clone(), Some(NodeId(3))), Err(SessionError::Changed));
+    assert_eq!(Log::new().begin_without_a_point(failover, Some(OTHER)), Err(SessionError::Changed));
+
+    log.begin_without_a_point(Task::Failover { is_off: true }, Some(OTHER)).unwrap();
+    assert!(!log.info().session.job.unwrap().can_retarget());
+}
+
+#[test]
+fn log_adopts_a_later_record_of_the_same_home_only() {
+    let mut log = Log::mirrored();
+    let known = log.image().unwrap().record;
+    let mut adopt = |record| log.change(SessionChange::Mirror(MirrorChange::Adopt(record)));
+    assert_eq!(adopt(Record { version: known.version - 1, ..known }), Err(SessionError::Changed));
+    assert_eq!(adopt(Record { version: 9, term: 2, ..known }), Err(SessionError::Changed));
+
+    let later = Record { version: 9, mirror: Some(Member { node: 3, copy: SECOND }), ..known };
+    adopt(later).unwrap();
+    assert_eq!((log.image().unwrap().record, log.discarded()), (later, vec![MIRROR]));
+}
+
+#[test]
+fn mirror_is_replaced_unless_it_may_have_the_right_data() {
+    const THIRD: NodeId = NodeId(3);
+    let with_fault = |kind: Option<CopyFaultKind>| {
+        let mut log = Log::mirrored();
+        let fault = kind.map(|kind| CopyFault { kind, why: "why".into() });
+        log.change(SessionChange::Mirror(MirrorChange::Fault { image: FIRST, node: OTHER, fault })).unwrap();
+        log.image().unwrap()
+    };
+    let cases = [
+        (None, false, None, None),
+        (None, true, None, Some(THIRD)),
+        (Some(CopyFaultKind::Host), false, None, Some(THIRD)),
+        (Some(CopyFaultKind::Lost), false, Some(OTHER), Some(THIRD)),
+        (Some(CopyFaultKind::Doubted), true, None, None),
+    ];
+    for (kind, is_given_up, of_two_hosts, of_three_hosts) in cases {
+        let image = with_fault(kind);
+        assert_eq!(image.next_mirror(&[OTHER], is_given_up, LogTime(0)), of_two_hosts, "{kind:?}");
+        assert_eq!(image.next_mirror(&[OTHER, THIRD], is_given_up, LogTime(0)), of_three_hosts, "{kind:?}");
+    }
+}
+
+#[test]
+fn removed_session_remembers_its_images() {
+    let mut log = Log::mirrored();
+    log.change(SessionChange::Remove { force: true }).unwrap();
+    assert_eq!(log.image().map(|image| image.id()), Some(FIRST));
+}
+
+#[test]
+fn changes_about_mirrors_wait_for_their_format_level() {
+    let settings = vec![BackupSetting::Mirror(None)];
+    let begin = |task| {
+        let is_bounded = false.into();
+        let request =
+            JobRequest { task, source: None, target: None, is_bounded, may_retarget: false, checked: None };
+        SessionChange::Begin(Box::new(request))
+    };
+    for change in [
+        SessionChange::Declare(Box::new(Declaration { settings, ..Default::default() })),
+        SessionChange::Mirror(MirrorChange::Forget(FIRST)),
+        begin(Task::Move),
+        begin(Task::Failover { is_off: true }),
+    ] {
+        assert_eq!(change.level(), FormatLevel::V0_30, "{change:?}");
+    }
+}
