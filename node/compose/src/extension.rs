@@ -28,6 +28,13 @@ pub(crate) const PROJECT: Table = &[
         ),
     ),
     ("labels", About("Labels of the project, as with `--label`", &Pairs)),
+    (
+        "mirror",
+        About(
+            "Experimental. `true`: a second host has every write that the containers have synced",
+            &TextOr(&Keys(MIRROR)),
+        ),
+    ),
     ("state", About("Small texts that every backup contains, as with `KEY=VALUE`", &Pairs)),
     ("ttl", text("Remove the project's record after this long without services and backups; `0`: never")),
 ];
@@ -58,6 +65,9 @@ pub(crate) const BACKUP: Table = &[
     ),
     ("drill", text("Time between two test restores from the target; `0`: never. Default: `7d`")),
 ];
+
+const MIRROR: Table =
+    &[("size", text("Least space to reserve on both hosts, such as `50g`. Default: it follows the data"))];
 
 const OFFSITE: Table = &[
     ("target", text("A name of `longshore target ls`, `default` or `none`")),

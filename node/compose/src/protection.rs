@@ -1,4 +1,4 @@
-//! Reads the top-level `x-longshore`: the backups and the failover of the whole project.
+//! Reads the top-level `x-longshore`: the backups, the mirror and the failover of the whole project.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,6 +6,9 @@ use std::time::Duration;
 use crate::error::Result;
 use crate::scalars::{Parsed, boolean, bytes, duration, milliseconds};
 use crate::tree::Node;
+
+/// The largest image that a node creates.
+const MIRROR_BYTES_MAX: u64 = 16 << 40;
 
 /// When the containers without data leave a host that does not respond.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -34,6 +37,8 @@ pub struct Protection {
     pub is_warm: Option<bool>,
     /// `failover` is a single value, which concerns only projects without data.
     pub has_plain_failover: bool,
+    pub is_mirrored: bool,
+    pub mirror_bytes: Option<u64>,
     pub ttl_ms: Option<u64>,
     pub labels: BTreeMap<String, String>,
     pub state: BTreeMap<String, String>,
@@ -94,6 +99,22 @@ fn wants_backups(text: &str) -> Parsed<bool> {
     boolean(text).map_err(|_| "is neither true nor false; for a schedule, write `backup: {every: 10m}`")
 }
 
+fn wants_mirror(text: &str) -> Parsed<bool> {
+    boolean(text).map_err(|_| "is neither true nor false; to reserve space, write `mirror: {size: 50g}`")
+}
+
+fn mirror_size(text: &str) -> Parsed<u64> {
+    let size = bytes(text).map_err(|_| "is not a size; write one such as 50g")?;
+    if size > MIRROR_BYTES_MAX { Err("is more than a mirror can have; write at most 16t") } else { Ok(size) }
+}
+
+fn is_mirrored(mirror: Option<&Node>) -> Result<bool> {
+    match mirror {
+        Some(value) if value.is_text() => value.parse(wants_mirror),
+        keys => Ok(keys.is_some()),
+    }
+}
+
 fn backups(text: &str) -> Parsed<u16> {
     text.trim().parse().map_err(|_| "is not a number of backups; write one such as 7")
 }
@@ -142,6 +163,8 @@ pub(crate) fn protection(model: &Node) -> Result<Protection> {
         wait_ms: failover.parsed("wait", milliseconds)?,
         is_warm: failover.parsed("standby", is_warm)?,
         has_plain_failover: failover.is_text(),
+        is_mirrored: is_mirrored(all.get("mirror"))?,
+        mirror_bytes: all.get("mirror").unwrap_or(&absent).parsed("size", mirror_size)?,
         ttl_ms: all.parsed("ttl", milliseconds)?,
         labels: all.pairs("labels"),
         state: all.pairs("state"),

@@ -33,6 +33,8 @@ fn file_says_all_that_project_set_can() {
         wait_ms: Some(10_000),
         is_warm: Some(true),
         has_plain_failover: false,
+        is_mirrored: false,
+        mirror_bytes: None,
         ttl_ms: Some(3_600_000),
         labels: map(&[("team", "web")]),
         state: map(&[("schema", "42")]),
@@ -47,6 +49,38 @@ fn plain_failover_accepts_no_loss_of_writes() {
         protection,
         Protection { backup: Some(false), has_plain_failover: true, ..Protection::default() }
     );
+}
+
+#[test]
+fn mirror_is_a_boolean_or_has_a_size() {
+    let cases = [
+        ("true", true, None),
+        ("yes", true, None),
+        ("false", false, None),
+        ("{}", true, None),
+        ("{size: 50G}", true, Some(50 << 30)),
+    ];
+    for (value, is_mirrored, mirror_bytes) in cases {
+        let protection = with(&format!("{{mirror: {value}}}")).load().unwrap().protection;
+        assert_eq!(protection, Protection { is_mirrored, mirror_bytes, ..Protection::default() }, "{value}");
+    }
+}
+
+#[test]
+fn mistakes_in_mirror_are_refused_with_what_to_write() {
+    let cases = [
+        ("{mirror: 1}", "x-longshore.mirror: \"1\" is neither true nor false"),
+        ("{mirror: 50G}", "write `mirror: {size: 50g}`"),
+        ("{mirror: {size: -1}}", "x-longshore.mirror.size: \"-1\" is not a size"),
+        ("{mirror: {size: 99999T}}", "write at most 16t"),
+        ("{mirror: {sise: 1g}}", "did you mean \"size\"?"),
+        ("{mirrors: true}", "did you mean \"mirror\"?"),
+    ];
+    for (extension, text) in cases {
+        with(extension).fails_with(text);
+    }
+    Folder::with_web("x-longshore: {mirror: true}", "").fails_with("at the top level");
+    Folder::with_web("mirror: true", "").fails_with("`x-longshore: {mirror: ...}`");
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Turns the top-level `x-longshore` of a compose file into a change of its project's session.
 //!
 //! The file wins for the keys that it has. A key that leaves the file keeps its value, so no deploy
-//! deletes backups by an omission. Only the two that accept a loss of data end with their key.
+//! deletes backups by an omission. Only the mirror, and the two that accept a loss of data, end
+//! with their key.
 
 use longshore_api::overview::words::in_words;
 use longshore_api::schedule::ScheduleEdit;
@@ -20,6 +21,9 @@ use crate::service::NodeApi;
 const NO_BACKUP: &str = "backup: false";
 const MAX_LOSS: &str = "failover.max_loss";
 const WAIT: &str = "failover.wait";
+const MIRROR: &str = "mirror";
+/// The schedule of a mirrored project in a fleet without default backups.
+const MIRRORED_EVERY_MS: u64 = 3_600_000;
 
 /// What the settings of a file would do.
 #[derive(Default)]
@@ -52,6 +56,7 @@ fn keys_of(file: &ProjectSettings) -> Vec<String> {
         (MAX_LOSS, file.max_loss_ms.is_some()),
         (WAIT, file.wait_ms.is_some()),
         ("failover.standby", file.warm.is_some()),
+        (MIRROR, file.mirror),
         ("ttl", file.ttl_ms.is_some()),
         ("labels", !file.labels.is_empty()),
         ("state", !file.state.is_empty()),
@@ -74,16 +79,39 @@ fn needs_a_schedule(file: &ProjectSettings) -> bool {
     file.max_loss_ms.is_some() || file.warm == Some(true)
 }
 
+fn has_file_key(session: &Session, key: &str) -> bool {
+    session.origins().file_keys.iter().any(|given| given == key)
+}
+
+/// Whether the project stays without backups, by its file or by `project set`.
+fn declines_backups(file: &ProjectSettings, session: &Session) -> bool {
+    let by_command = session.has_declined_backups() && !has_file_key(session, NO_BACKUP);
+    file.backup == Some(false) || (by_command && !names_a_schedule(file) && !needs_a_schedule(file))
+}
+
+/// Whether the file brings a schedule to a project that has none. A mirror copies mistakes too.
+fn implies_a_schedule(file: &ProjectSettings, session: &Session) -> bool {
+    let is_implied = needs_a_schedule(file) || (file.mirror && !declines_backups(file, session));
+    is_implied && !names_a_schedule(file) && session.policy.is_none()
+}
+
+fn mirror_of(file: &ProjectSettings) -> BackupSetting {
+    let size_bytes = file.mirror_bytes.unwrap_or(0);
+    BackupSetting::Mirror(file.mirror.then_some(MirrorSetting { size_bytes }))
+}
+
 /// What `project set` would be told. It has only what differs, so that a user without the
 /// permission `restore` can deploy an unchanged file.
 fn edit_of(file: &ProjectSettings, info: &SessionInfo, present: &SessionView) -> SessionEdit {
     let session = &info.session;
     let schedule = schedule_edit(file);
-    let every_ms = file.every_ms.or(session.policy.map(|it| it.every_ms)).unwrap_or(DEFAULT_POLICY.every_ms);
-    let wants_schedule = names_a_schedule(file) || (needs_a_schedule(file) && session.policy.is_none());
+    let is_only_for_the_mirror = !names_a_schedule(file) && !needs_a_schedule(file);
+    let usual_ms = if is_only_for_the_mirror { MIRRORED_EVERY_MS } else { DEFAULT_POLICY.every_ms };
+    let every_ms = file.every_ms.or(session.policy.map(|it| it.every_ms)).unwrap_or(usual_ms);
+    let wants_schedule = names_a_schedule(file) || implies_a_schedule(file, session);
     let points = wants_schedule.then(|| schedule.schedule(every_ms, file.consistency, present));
 
-    let had_failover = session.origins().file_keys.iter().any(|key| key == MAX_LOSS);
+    let had_failover = has_file_key(session, MAX_LOSS);
     let failover = file.max_loss_ms.map(|max_loss_ms| FailoverMode::Auto { max_loss_ms });
     let no_offsite = file.offsite.as_ref().is_some_and(|it| it.target.as_deref() == Some("none"));
     let labels = file.labels.iter().filter(|(key, text)| session.labels.get(*key) != Some(*text));
@@ -166,7 +194,21 @@ fn notes_on_changes(file: &ProjectSettings, session: &Session, keys: &[String]) 
         notes.push(format!("`{NO_BACKUP}` ends the backups of {name}; those that exist stay"));
     }
 
-    let has_schedule = names_a_schedule(file) || needs_a_schedule(file) || session.policy.is_some();
+    let is_news = session.mirror_setting().is_none() || session.policy.is_some();
+    if file.mirror && declines_backups(file, session) && is_news {
+        notes.push(format!(
+            "{name} gets no backups, and its mirror copies mistakes too: nothing brings back deleted data"
+        ));
+    }
+    if !file.mirror && session.mirror_setting().is_some() {
+        notes.push(format!(
+            "the file no longer has `{MIRROR}: true`, so the mirror of {name} ends: its data moves back to plain \
+             volumes, and the containers restart once"
+        ));
+    }
+
+    let has_schedule =
+        names_a_schedule(file) || implies_a_schedule(file, session) || session.policy.is_some();
     let mut staying = Vec::new();
     for key in session.origins().file_keys.iter().filter(|key| !keys.contains(key)) {
         match key.as_str() {
@@ -177,7 +219,7 @@ fn notes_on_changes(file: &ProjectSettings, session: &Session, keys: &[String]) 
             NO_BACKUP => {
                 notes.push(format!("the file no longer has `{key}`, so {name} follows the fleet's default"))
             }
-            WAIT => {}
+            WAIT | MIRROR => {}
             _ if declines && key.starts_with("backup") => {}
             _ => staying.push(format!("`{key}`")),
         }
@@ -199,11 +241,16 @@ impl NodeApi {
         before: &SessionInfo,
     ) -> Result<Declared, ApiError> {
         let session = &before.session;
-        let Some(file) = file.filter(|file| !file.is_empty() || !session.origins().file_keys.is_empty())
-        else {
+        let had_settings = !session.origins().file_keys.is_empty()
+            || session.mirror_setting().is_some()
+            || session.mirroring.failed_conversion.is_some();
+        let Some(file) = file.filter(|file| !file.is_empty() || had_settings) else {
             return Ok(Declared::default());
         };
         self.require_format(FormatLevel::V0_29).await?;
+        if file.mirror {
+            self.require_format(FormatLevel::V0_30).await?;
+        }
 
         let declaration = self.declaration_of(file, before).await?;
         let mut notes = notes_on_changes(file, session, &declaration.file_keys);
@@ -233,9 +280,8 @@ impl NodeApi {
         file: &ProjectSettings,
         before: &SessionInfo,
     ) -> Result<Declaration, ApiError> {
-        let lacks_schedule =
-            needs_a_schedule(file) && !names_a_schedule(file) && before.session.policy.is_none();
-        let takes_default = lacks_schedule && self.work.points.has_default_backups();
+        let takes_default =
+            implies_a_schedule(file, &before.session) && self.work.points.has_default_backups();
         let mut info = before.clone();
         if takes_default {
             info.session.policy = Some(DEFAULT_POLICY);
@@ -246,11 +292,12 @@ impl NodeApi {
         check(file, &edit, session)?;
         let failover = failover_change(&edit, Some(session))?;
         let mut settings = self.backup_settings(&edit, Some(&info)).await?;
+        settings.push(mirror_of(file));
         settings.retain(|setting| !session.backup.settings.has(setting));
         let has_wait =
             |ms: &u64| session.failover.as_ref().is_some_and(|auto| *auto.wait == Wait::Chosen(*ms));
         let wait_ms = file.wait_ms.filter(|ms| !has_wait(ms));
-        let had_declined = session.origins().file_keys.iter().any(|key| key == NO_BACKUP);
+        let had_declined = has_file_key(session, NO_BACKUP);
         let ends_decline = takes_default || (had_declined && file.backup != Some(false));
         // The default that follows expires the points of an earlier schedule.
         let may_expire = ends_decline && before.session.policy.is_none() && !session.points.is_empty();
@@ -259,6 +306,11 @@ impl NodeApi {
             let permitted = self.permit_in(Permission::Restore, &session.name).await;
             permitted
                 .map_err(|error| ApiError { message: format!("x-longshore: {}", error.message), ..error })?;
+        }
+
+        // The setting ends the pause after a failed conversion, also if it is unchanged.
+        if session.mirroring.failed_conversion.is_some() && !settings.contains(&mirror_of(file)) {
+            settings.push(mirror_of(file));
         }
 
         Ok(Declaration {

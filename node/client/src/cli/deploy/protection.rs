@@ -50,6 +50,8 @@ fn settings(file: &Protection) -> ProjectSettings {
     settings.max_loss_ms = file.max_loss_ms;
     settings.wait_ms = file.wait_ms;
     settings.warm = file.is_warm;
+    settings.mirror = file.is_mirrored;
+    settings.mirror_bytes = file.mirror_bytes;
     settings.ttl_ms = file.ttl_ms;
     settings.labels.clone_from(&file.labels);
     settings.state.clone_from(&file.state);

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use crate::types::{OffsiteSchedule, PointConsistency};
 
 /// The top-level `x-longshore` of a compose file. What is `null` stays as it is; but automatic
-/// failover and `backup: false` end with the first deploy that no longer has them.
+/// failover, the mirror and `backup: false` end with the first deploy that no longer has them.
 ///
 /// A change needs the same permissions as one of the project's session.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -34,6 +34,12 @@ pub struct ProjectSettings {
     pub max_loss_ms: Option<u64>,
     pub wait_ms: Option<u64>,
     pub warm: Option<bool>,
+    /// Experimental: a second host has every synced write. Since release 0.30.0.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub mirror: bool,
+    /// With `mirror`: the least space to reserve on both hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror_bytes: Option<u64>,
     /// 0: never.
     pub ttl_ms: Option<u64>,
     pub labels: BTreeMap<String, String>,
