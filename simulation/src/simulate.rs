@@ -117,6 +117,10 @@ async fn phases(plan: &Plan, world: &Arc<World>, recorder: &Arc<Recorder>) -> Op
         Box::pin(workload::restores::run(world, load)).await;
         return None;
     }
+    if let Some(load) = &plan.load.mirrored {
+        Box::pin(workload::mirrored::run(world, load)).await;
+        return None;
+    }
     if let Some(load) = plan.load.images {
         Box::pin(workload::images::run(world, load)).await;
         return None;

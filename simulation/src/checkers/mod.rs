@@ -39,6 +39,7 @@
 //! | [`cache`] | Redis clients get what the consistency of their namespace promises |
 //! | [`transactions`] | transactions and scripts are strictly serializable |
 //! | [`mirror`] | a mirrored image keeps its flushed writes; copies are equal; stalls end; status is true |
+//! | [`mirrored`] | a promotion keeps pledged writes; other losses are set aside; no last copy is deleted |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
 pub mod access;
@@ -58,6 +59,7 @@ pub mod limits;
 pub mod linearizability;
 pub mod liveness;
 pub mod mirror;
+pub mod mirrored;
 pub mod mutes;
 pub mod operations;
 pub mod oracle;
@@ -101,6 +103,13 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     if plan.load.restores.is_some() {
         return vec![
             Box::new(restores::Restores::default()),
+            Box::new(raft::States::new()),
+            Box::new(tasks::Tasks::default()),
+        ];
+    }
+    if let Some(load) = &plan.load.mirrored {
+        return vec![
+            Box::new(mirrored::Mirrored::new(load.has_max_loss)),
             Box::new(raft::States::new()),
             Box::new(tasks::Tasks::default()),
         ];

@@ -290,6 +290,11 @@ impl HostDisk {
         names.filter_map(|name| size(&name).map(|size| (name, size as usize))).collect()
     }
 
+    /// The names of the files in a folder.
+    pub fn names_in(&self, folder: &str) -> Vec<String> {
+        self.shared.state.lock().disk.list(folder).unwrap_or_default()
+    }
+
     /// Flips a random bit in the durable data of the log or of a snapshot. Returns `false` if there
     /// is no such data.
     pub fn rot(&self, random: &mut SmallRng) -> bool {

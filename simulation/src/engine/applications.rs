@@ -13,16 +13,20 @@ use crate::plan::PullBehaviour;
 use crate::runtime::{sleep_global, spawn_in};
 
 /// The file with the last entry.
-const LEDGER: &str = "ledger";
+pub(super) const LEDGER: &str = "ledger";
 const FOREIGN_WRITER_RUNS: Duration = Duration::from_secs(8);
 /// The exit code after SIGTERM.
 const TERMINATED: i64 = 143;
 
+/// The entry with which a ledger ends.
+pub(super) fn entry_in(ledger: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(*ledger.first_chunk()?))
+}
+
 impl Writer<'_> {
     /// Writes an entry of the ledger, and returns the one before it.
     pub(super) fn append(&self, entry: u64) -> Option<u64> {
-        let parent =
-            self.volume.get(LEDGER).and_then(|bytes| Some(u64::from_le_bytes(*bytes.first_chunk()?)));
+        let parent = self.volume.get(LEDGER).and_then(|bytes| entry_in(&bytes));
         self.volume.put(LEDGER, entry.to_le_bytes().to_vec());
         parent
     }

@@ -261,17 +261,19 @@ impl ContainerEngine for Connection {
     fn create(&self, container: &NewContainer) -> BoxFuture<'_, Answer<String>> {
         let container = container.clone();
         let host = self.engine.clone();
-        self.call(
-            move |engine| async move { host.change(ContainerCall::Create, engine.create(&container)).await },
-        )
+        self.call(move |engine| async move {
+            container.spec.named_volumes().into_iter().for_each(|volume| host.create_if_missing(volume));
+            host.change(ContainerCall::Create, engine.create(&container)).await
+        })
     }
 
     fn start(&self, container: &str) -> BoxFuture<'_, Answer<()>> {
         let container = container.to_owned();
         let host = self.engine.clone();
-        self.call(
-            move |engine| async move { host.change(ContainerCall::Start, engine.start(&container)).await },
-        )
+        self.call(move |engine| async move {
+            host.check_binds(&container)?;
+            host.change(ContainerCall::Start, engine.start(&container)).await
+        })
     }
 
     fn stop(&self, container: &str, grace: Option<Duration>) -> BoxFuture<'_, Answer<()>> {

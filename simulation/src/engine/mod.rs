@@ -13,6 +13,7 @@ mod applications;
 pub(crate) mod authority;
 mod connection;
 mod guard;
+pub(crate) mod mirrors;
 pub(crate) mod outside;
 mod project_data;
 pub mod projects;
@@ -179,6 +180,7 @@ impl HostEngine {
         self.shared.fake.power_loss();
         self.report_plain_containers(false);
         self.shared.volumes.lose_power();
+        self.cut_the_power_of_copies();
         *self.shared.routes.lock() = None;
         self.restart_guard(false);
         self.report_condition();

@@ -57,7 +57,11 @@ impl DataHost for SimulatedHost {
     }
 
     fn files<'a>(&'a self, volume: &'a str) -> HostResult<'a, Option<Arc<dyn VolumeFiles>>> {
-        self.with(|_| self.engine().map(|engine| engine.has(volume).then(|| engine.files(volume))))
+        self.with(|_| {
+            let engine = self.engine()?;
+            let files = engine.has(volume).then(|| engine.open_files(volume));
+            files.transpose().map_err(|reason| EngineError::Host { reason })
+        })
     }
 
     fn remove_volume<'a>(&'a self, volume: &'a str) -> HostResult<'a, ()> {

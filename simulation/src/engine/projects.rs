@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 use longshore_node::docker::{BoxFuture, ContainerDetails, EngineError, JournalEvent, NewContainer, Program};
+use longshore_node::ports::mirrors::MirrorHost;
 use longshore_node::ports::{DataHost, HostResult, InUse, Place, ProjectHost, proxy};
 use longshore_storage::BlobReader;
 
@@ -157,6 +158,10 @@ impl ProjectHost for SimulatedHost {
         self
     }
 
+    fn mirrors(&self) -> Option<&dyn MirrorHost> {
+        self.0.as_ref().filter(|engine| engine.can_mirror()).map(|engine| engine as _)
+    }
+
     fn ensure_network<'a>(&'a self, _: &'a str, network: &'a NetworkSpec) -> HostResult<'a, ()> {
         let made = self.ensure(Made::Network(network.name.clone()), network.is_external);
         self.with(|fake| made.map(|()| fake.add_network(&network.name)))
@@ -164,6 +169,10 @@ impl ProjectHost for SimulatedHost {
 
     fn ensure_volume<'a>(&'a self, volume: &'a VolumeSpec) -> HostResult<'a, ()> {
         self.0.iter().for_each(|engine| engine.label(&volume.name, volume.labels.clone()));
+        self.0
+            .iter()
+            .filter(|_| !volume.is_external)
+            .for_each(|engine| engine.create_if_missing(&volume.name));
         self.with(|_| self.ensure(Made::Volume(volume.name.clone()), volume.is_external))
     }
 

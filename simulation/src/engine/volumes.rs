@@ -101,7 +101,8 @@ impl HostEngine {
         has_data
     }
 
-    /// The volume, and whether the container's process is new. `None`: the container is paused.
+    /// The volume, and whether the container's process is new. `None`: the container is paused, or
+    /// the volume's image is not mounted.
     fn open_to_write(&self, user: &VolumeUser, name: &str) -> Option<(MemoryVolume, bool)> {
         let has_no_lease = self.is_frozen(&user.id);
         let mut state = self.shared.volumes.0.lock();
@@ -109,7 +110,9 @@ impl HostEngine {
             return None;
         }
         state.writes += 1;
-        Some((state.volume(name), state.started.insert(user.id.clone(), user.pid) != Some(user.pid)))
+        let volume =
+            if self.is_in_an_image(name) { self.image_folder(name)?.volume } else { state.volume(name) };
+        Some((volume, state.started.insert(user.id.clone(), user.pid) != Some(user.pid)))
     }
 
     /// Unique among the writes of all hosts.
@@ -140,7 +143,7 @@ impl HostEngine {
         }));
     }
 
-    async fn call(&self) -> Result<(), VolumeError> {
+    pub(super) async fn call(&self) -> Result<(), VolumeError> {
         sleep_global(CALL_TIME).await;
         if self.shared.fake.is_down() { Err(connection::interrupted().into()) } else { Ok(()) }
     }
@@ -150,7 +153,8 @@ impl HostEngine {
     }
 
     pub(super) fn has(&self, volume: &str) -> bool {
-        self.is_named(volume) || self.shared.volumes.0.lock().by_name.contains_key(volume)
+        let is_plain = self.shared.volumes.0.lock().by_name.contains_key(volume);
+        is_plain || self.is_named(volume) || self.is_in_an_image(volume)
     }
 
     /// Notes the labels of a volume that is about to be created.
@@ -173,14 +177,14 @@ impl VolumeHost for HostEngine {
     fn open<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
         Box::pin(async move {
             self.call().await?;
-            self.has(volume)
-                .then(|| self.files(volume))
-                .ok_or_else(|| VolumeError::Missing(volume.to_owned()))
+            self.has(volume).then_some(()).ok_or_else(|| VolumeError::Missing(volume.to_owned()))?;
+            self.open_files(volume).map_err(|why| VolumeError::NotCovered { volume: volume.to_owned(), why })
         })
     }
 
     fn open_without_engine<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, Arc<dyn VolumeFiles>> {
-        let files = self.has(volume).then(|| self.files(volume));
+        // Only the engine knows where a volume in an image is.
+        let files = (self.has(volume) && !self.is_in_an_image(volume)).then(|| self.files(volume));
         Box::pin(std::future::ready(files.ok_or_else(|| VolumeError::Missing(volume.to_owned()))))
     }
 
@@ -199,6 +203,7 @@ impl VolumeHost for HostEngine {
             if self.is_named(volume) {
                 return Err(VolumeError::InUse(volume.to_owned()));
             }
+            self.remove_bind(volume);
             let mut state = self.shared.volumes.0.lock();
             state.by_name.remove(volume);
             state.labels.remove(volume);

@@ -4,7 +4,7 @@ use super::{
     BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, noisy, owners, projects, protection, restores,
     rotation,
 };
-use super::{applications, images, ingress, mirror, offsite, points, transactions};
+use super::{applications, images, ingress, mirror, mirrored, offsite, points, transactions};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -597,4 +597,10 @@ pub const MUTANTS: &[Mutant] = &[
     mirror::IGNORE_A_SET_BACK,
     mirror::OVERWRITE_OWN_WRITES,
     mirror::WAIT_FOR_A_DEAD_MIRROR,
+    mirrored::PROMOTE_IN_SILENCE,
+    mirrored::START_WITHOUT_THE_IMAGE,
+    mirrored::SWITCH_WITHOUT_A_PROMISE,
+    mirrored::REPLACE_THE_MIRROR_OF_A_LOST_HOME,
+    mirrored::KEEP_A_DEAD_MOUNT,
+    mirrored::NEVER_LIFT_A_SEAL,
 ];

@@ -14,6 +14,7 @@ mod ingress;
 mod leads;
 mod list;
 mod mirror;
+mod mirrored;
 mod noisy;
 mod offsite;
 mod owners;

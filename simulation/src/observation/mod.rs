@@ -10,6 +10,7 @@ pub mod cache;
 pub mod exemptions;
 pub mod images;
 pub mod mirror;
+pub mod mirrored;
 pub mod owners;
 pub mod points;
 pub mod projects;
@@ -400,6 +401,7 @@ pub enum Seen {
     Restore(restores::RestoreEvent),
     App(applications::AppEvent),
     Mirror(Box<mirror::MirrorEvent>),
+    Mirrored(mirrored::MirroredEvent),
     /// A node's process started. `incarnation` increases with each start on this host.
     Started {
         host: HostId,

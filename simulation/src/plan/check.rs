@@ -136,6 +136,9 @@ impl Plan {
         if let Some(restores) = &load.restores {
             restores.check(&self.fleet.hosts).map_err(|what| format!("load: restores: {what}"))?;
         }
+        if let Some(mirrored) = &load.mirrored {
+            mirrored.check(&self.fleet.hosts).map_err(|what| format!("load: mirrored: {what}"))?;
+        }
         if let Some(points) = &load.points {
             check_latency(&points.think).map_err(|what| format!("load: points: think: {what}"))?;
         }

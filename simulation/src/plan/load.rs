@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applications::{ApplicationLoad, ProjectShape};
 use super::is_zero;
+use super::mirrored::MirroredLoad;
 use super::restores::RestoreLoad;
 use crate::random::Latency;
 
@@ -74,6 +75,9 @@ pub struct Load {
     /// Whether the hosts only mirror an image. They form no fleet then, and the seed draws the faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirror: bool,
+    /// An operator with one mirrored project. There are no other clients then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirrored: Option<MirroredLoad>,
     /// Periods in which clients start no calls, sorted by time. The last one may extend beyond the
     /// fault phase.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

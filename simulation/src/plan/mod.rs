@@ -16,6 +16,7 @@ pub mod hold;
 mod hosts;
 mod images;
 mod load;
+pub mod mirrored;
 mod noisy;
 mod points;
 pub mod profile;

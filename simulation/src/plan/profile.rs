@@ -71,10 +71,13 @@ pub enum Profile {
     Protection,
     /// Two copies of an image stay equal, while hosts, disks, links and a model of the log fail
     Mirror,
+    /// A project with `mirror: true` is converted, moved and failed over, while hosts and copies fail
+    #[serde(rename = "mirrored-projects")]
+    MirroredProjects,
 }
 
 impl Profile {
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::Calm,
         Self::Network,
         Self::Disk,
@@ -105,6 +108,7 @@ impl Profile {
         Self::Owners,
         Self::Protection,
         Self::Mirror,
+        Self::MirroredProjects,
     ];
 
     pub fn name(self) -> &'static str {

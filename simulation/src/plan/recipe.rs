@@ -6,8 +6,8 @@ use super::essentials::RequiredFaults;
 use super::expand::{FAULT_MS, add_fair, break_permanently};
 use super::profile::Profile;
 use super::{
-    EngineShape, Latency, Plan, applications, cache, hosts, images, noisy, points, recovery, restores,
-    rotation, scaling, storm, upgrade, validation, what_if,
+    EngineShape, Latency, Plan, applications, cache, hosts, images, mirrored, noisy, points, recovery,
+    restores, rotation, scaling, storm, upgrade, validation, what_if,
 };
 
 /// Each function gets the dice of its aspect.
@@ -435,6 +435,23 @@ impl Profile {
                 fault_ms: 40_000,
                 finish: |plan, _| plan.load.mirror = true,
                 ..USUAL
+            },
+            Self::MirroredProjects => Recipe {
+                name: "mirrored-projects",
+                hosts: |dice| dice.pick(&[2, 3, 3, 3, 5]),
+                fault_ms: mirrored::FAULT_MS,
+                kinds: &[
+                    (Kind::Kill, 6_000),
+                    (Kind::PowerLoss, 5_000),
+                    (Kind::PowerLossAll, 500),
+                    (Kind::Isolate, 3_000),
+                    (Kind::OneWay, 1_000),
+                    (Kind::Pause, 2_000),
+                    (Kind::Restart, 1_000),
+                    (Kind::EngineDown, 1_500),
+                ],
+                finish: |plan, _| mirrored::draw(plan),
+                ..Self::Restores.recipe()
             },
             Self::Offsite => Recipe {
                 name: "offsite",

@@ -10,6 +10,7 @@ mod cache;
 mod calls;
 mod client;
 pub(crate) mod images;
+pub(crate) mod mirrored;
 mod mutes;
 mod owners;
 mod points;

@@ -13,6 +13,7 @@ mod faults;
 mod host;
 mod images;
 mod load;
+mod mirrors;
 mod points;
 mod process;
 mod rebuild;

@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const CATCH_UP: Duration = Duration::from_secs(12);
 
 /// The error is for people.
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+pub(super) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 struct Operator<'a> {
     world: &'a Arc<World>,
@@ -63,7 +63,7 @@ pub(crate) async fn run(world: &Arc<World>, load: &RestoreLoad) {
 }
 
 /// Repeats `look` until it succeeds. Returns its last error if that takes too long.
-async fn until<T>(look: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
+pub(super) async fn until<T>(look: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     let deadline_ns = global_ns() + PATIENCE.as_nanos() as u64;
     loop {
         match look().await {
@@ -73,7 +73,7 @@ async fn until<T>(look: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     }
 }
 
-fn require(holds: bool, otherwise: impl Into<String>) -> Outcome {
+pub(super) fn require(holds: bool, otherwise: impl Into<String>) -> Outcome {
     if holds { Ok(()) } else { Err(otherwise.into().into()) }
 }
 

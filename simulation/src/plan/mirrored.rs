@@ -1,0 +1,125 @@
+//! The profile `mirrored-projects`: one project with `mirror: true` goes through a few commands.
+
+use serde::{Deserialize, Serialize};
+
+use super::dice::Dice;
+use super::{HostId, HostShape, Plan, UNUSED_RING};
+use crate::observation::mirrored::Command;
+
+/// Default duration of the fault phase. It covers the first commands.
+pub(super) const FAULT_MS: u64 = 40_000;
+
+/// What the operator does, and what befalls the copies meanwhile.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MirroredLoad {
+    /// The compose file asks for automatic failover.
+    pub has_max_loss: bool,
+    /// They follow a deploy without the line.
+    pub commands: Vec<Command>,
+    /// They come one after the other, and end with the fault phase.
+    pub troubles: Vec<CopyTrouble>,
+}
+
+/// A fault of the copies on one host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CopyTrouble {
+    /// The pause before it.
+    pub after_ms: u64,
+    pub lasts_ms: u64,
+    pub host: HostId,
+    pub kind: TroubleKind,
+}
+
+/// What a [`CopyTrouble`] does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TroubleKind {
+    KillKeepers,
+    /// The keepers are killed too.
+    NoFuse,
+    NoRoom,
+    NoLinks,
+}
+
+impl MirroredLoad {
+    pub(super) fn check(&self, hosts: &[HostShape]) -> Result<(), &'static str> {
+        if hosts.iter().any(|host| !host.engine.present) {
+            return Err("each host needs an engine");
+        }
+        if self.troubles.iter().any(|trouble| !(1..=hosts.len()).contains(&(trouble.host as usize))) {
+            return Err("a trouble names a host that does not exist");
+        }
+        Ok(())
+    }
+}
+
+/// Commands that belong together. Each begins and ends with the line.
+const SEQUENCES: [&[Command]; 25] = {
+    use Command::*;
+    [
+        &[RemoveLine, AddLine],
+        &[RemoveLine, Move, AddLine],
+        &[AddVolume],
+        &[AddVolume, Failover],
+        &[Update],
+        &[Backup, Restore],
+        &[Backup, Restore, Undo],
+        &[Backup, Failover, Restore],
+        &[Move],
+        &[Move, Undo],
+        &[Down],
+        &[Failover, Failover],
+        &[Failover, Undo],
+        &[FailoverWithoutLink],
+        &[AbandonFailover],
+        &[KillHome, KillHome, Return],
+        &[KillHome, Return, Undo],
+        &[KillLonelyHome],
+        &[KillLonelyHome, KillHome, Return],
+        &[KillHomeDuringCatchUp],
+        &[KillKeepers, Update],
+        &[DeleteMirror, MountMirror],
+        &[KillHomeOfDoubtedMirror],
+        &[DeleteHome],
+        &[MountHome],
+    ]
+};
+
+const ENDINGS: [&[Command]; 6] = {
+    use Command::*;
+    [&[], &[], &[RemoveLine], &[RemoveNode], &[KillHome, RemoveNode], &[DeleteData]]
+};
+
+fn troubles(plan: &Plan) -> Vec<CopyTrouble> {
+    use TroubleKind::*;
+    let dice = &mut Dice::new(plan.seed, "mirrored/troubles");
+    let trouble = |_| CopyTrouble {
+        after_ms: dice.within(500..=8_000),
+        lasts_ms: dice.magnitude(500..=8_000),
+        host: dice.within(1..=plan.fleet.hosts.len() as u64) as HostId,
+        kind: dice.pick(&[KillKeepers, KillKeepers, NoFuse, NoRoom, NoLinks, NoLinks]),
+    };
+    (0..plan.fault_ms / 8_000).map(trouble).collect()
+}
+
+/// Adds the project and its commands. The operator skips those for which the fleet is too small.
+pub(super) fn draw(plan: &mut Plan) {
+    let dice = &mut Dice::new(plan.seed, "mirrored");
+    let mut commands = vec![Command::AddLine];
+    for _ in 0..dice.within(2..=3) {
+        commands.extend(dice.pick(&SEQUENCES));
+    }
+    commands.extend(dice.pick(&ENDINGS));
+
+    let has_max_loss = dice.percent(30) && plan.fleet.hosts.len() >= 3;
+    // Only without faults must every command succeed.
+    let has_faults = dice.percent(70);
+    if !has_faults {
+        plan.faults.clear();
+    }
+    let troubles = if has_faults { troubles(plan) } else { Vec::new() };
+    plan.load.mirrored = Some(MirroredLoad { has_max_loss, commands, troubles });
+    plan.fleet.ring = Some(UNUSED_RING);
+}
