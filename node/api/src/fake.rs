@@ -80,6 +80,8 @@ struct State {
     images: images::FakeImages,
     deploys: Vec<DeployRequest>,
     schedule: Option<PointSchedule>,
+    /// What the next looks at the mirror see. The last one stays.
+    mirror: Vec<MirrorView>,
     goal: Option<ScaleGoal>,
 }
 

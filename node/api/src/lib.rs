@@ -19,6 +19,7 @@ pub mod identity;
 pub mod limits;
 pub mod listener;
 mod middleware;
+pub mod mirror_words;
 pub mod overview;
 pub mod run_options;
 pub mod schedule;

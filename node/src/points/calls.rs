@@ -114,6 +114,10 @@ pub(crate) enum Call {
     Delete(Deletion),
     /// Since release 0.30.0.
     Mirror(MirrorCall),
+    /// `Vec<MirrorFacts>`. Since release 0.30.0, like the next.
+    MirrorFacts { groups: Vec<GroupId> },
+    /// `u64`: the microseconds of a round trip between the receiver and this node.
+    RoundTrip(NodeId),
 }
 
 impl Message for Call {
@@ -133,11 +137,12 @@ impl Message for Call {
                 wire::at_most(from.len(), SOURCES_MAX, "nodes")
             }
             Self::Check(pack) => wire::at_most(pack.bytes as usize, PACK_BYTES_MAX, "bytes"),
-            Self::Gaps { groups } | Self::Copies { groups } | Self::OneCopies { groups } => {
-                wire::at_most(groups.len(), GROUPS_MAX, "groups")
-            }
+            Self::Gaps { groups }
+            | Self::Copies { groups }
+            | Self::OneCopies { groups }
+            | Self::MirrorFacts { groups } => wire::at_most(groups.len(), GROUPS_MAX, "groups"),
             Self::Catalog { .. } | Self::HasOffered(_) | Self::Stopping(_) => Ok(()),
-            Self::Summarize { .. } | Self::Delete(_) | Self::Mirror(_) => Ok(()),
+            Self::Summarize { .. } | Self::Delete(_) | Self::Mirror(_) | Self::RoundTrip(_) => Ok(()),
             Self::Look { .. } | Self::Room | Self::Validate(_) | Self::Cover(_) => Ok(()),
         }
     }

@@ -137,7 +137,8 @@ impl Points {
         }
 
         let is_saved = |home| session.has_copy_beside(home, |node| self.is_member(node));
-        let lacks_points = !runs.is_empty() && !common_home(&runs).is_some_and(is_saved);
+        let is_mirrored = session.whole_image(&runs).is_some_and(|image| image.record.in_sync);
+        let lacks_points = !runs.is_empty() && !is_mirrored && !common_home(&runs).is_some_and(is_saved);
 
         // To find the data that no point has, ask what a restore in a new fleet would lack.
         let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));

@@ -179,7 +179,9 @@ impl Points {
 
         let containers = Vec::from_iter(runs.iter().map(|run| run.spec.container_name(run.run, 0)));
         // `status` fails only for protection that a user has asked for.
-        let is_asked_for = !session.is_some_and(Session::has_only_default);
+        let is_lost_with_a_mirror =
+            session.is_some_and(|session| session.mirror_setting().is_some()) && !self.responds(home);
+        let is_asked_for = is_lost_with_a_mirror || !session.is_some_and(Session::has_only_default);
         Some(Gap {
             session: name.to_string(),
             what: host_loss::about_containers(&containers, &finding.what),
@@ -228,7 +230,8 @@ impl Points {
         }
         let from = self.name(home);
         let to = self.name(job.target);
-        let freshness = examined.freshness();
+        let freshness =
+            if job.is_promotion() { format!("{to} has its mirror") } else { examined.freshness() };
 
         let wait_ms = self.leases.term_of(session, home).wait_ms;
         let silent_ms = self.presence.silent_for(home).map_or(wait_ms, |time| time.as_millis() as u64);
@@ -350,11 +353,9 @@ impl Points {
         }
     }
 
-    /// Reports that the session's host cannot run it. The hint is the command that brings the
-    /// session up on another host, if any does.
-    fn lost_home(&self, examined: &Examined<'_>) -> Finding {
-        let Examined { session, home, .. } = *examined;
-        let trouble = if !self.is_member(home) {
+    /// How a home is lost, as the rest of a sentence that begins with its name.
+    pub(super) fn absence_of(&self, home: NodeId) -> &'static str {
+        if !self.is_member(home) {
             "has left the fleet"
         } else if !self.responds(home) {
             DOES_NOT_RESPOND
@@ -362,11 +363,33 @@ impl Points {
             "has no Docker engine"
         } else {
             "has lost its lease"
+        }
+    }
+
+    /// What the log says about the mirror of a lost home, as a clause. `None`: it has no mirror.
+    fn mirror_of_lost_home(&self, examined: &Examined<'_>) -> Option<String> {
+        let image = examined.session?.whole_image(examined.runs)?;
+        let mirror = image.mirror()?;
+        let state = match self.sound_mirror(image) {
+            Some(_) if image.record.in_sync => "was in sync",
+            Some(_) => "was behind",
+            None if self.responds(mirror) => "cannot be used",
+            None => DOES_NOT_RESPOND,
         };
+        Some(format!("its mirror on {} {state}", self.name(mirror)))
+    }
+
+    /// Reports that the session's host cannot run it. The hint is the command that brings the
+    /// session up on another host, if any does.
+    fn lost_home(&self, examined: &Examined<'_>) -> Finding {
+        let Examined { session, runs, home, .. } = *examined;
+        let trouble = self.absence_of(home);
+        let mirror = self.mirror_of_lost_home(examined).map(|clause| clause + "; ").unwrap_or_default();
         let hindrance = session.and_then(|session| self.why_no_failover(examined, session));
         let hindrance = hindrance.map_or_else(String::new, |why| format!("; no automatic failover: {why}"));
 
-        let way_back = session.and_then(|session| self.way_back(session)).map(|command| command.to_string());
+        let way_back =
+            session.and_then(|session| self.way_back(session, runs)).map(|command| command.to_string());
         let restorable = session.and_then(|session| session.restorable().next());
         let (points, hint) = match (way_back, restorable) {
             (Some(command), Some(point)) if point.reason == PointReason::Import => {
@@ -380,9 +403,9 @@ impl Points {
         };
 
         Finding {
-            what: host_loss::host_is_away(&self.name(home), trouble, &format!("{points}{hindrance}")),
+            what: host_loss::host_is_away(&self.name(home), trouble, &format!("{mirror}{points}{hindrance}")),
             hint,
-            is_failure: session.is_some_and(|session| session.policy.is_some()),
+            is_failure: session.is_some_and(|it| it.policy.is_some() || it.mirror_setting().is_some()),
         }
     }
 

@@ -7,7 +7,8 @@
 //! - [`keeper`] checks and repairs what this node holds, and [`collector`] deletes the rest.
 //! - [`catalog`] keeps copies of the records beside the packs.
 //! - [`offsite`] copies points to a target, and [`warm`] applies them to a standby's volumes.
-//! - [`mirror`] serves the copies of mirrored images, and fails over to one.
+//! - [`mirror`] serves the copies of mirrored images, and fails over to one. [`mirror_survey`] and
+//!   [`mirror_state`] tell users about them.
 //! - [`stored`] reads a point in a target, also without a node, and takes one from another fleet.
 //! - [`store`] has the packs, [`peers`] moves them, [`source`] reads a point from its holders.
 //!
@@ -50,6 +51,8 @@ mod keeper;
 mod last_points;
 mod loss;
 mod mirror;
+mod mirror_state;
+mod mirror_survey;
 mod names;
 mod offsite;
 mod pause_errors;
@@ -102,7 +105,8 @@ pub(crate) use failure::Failure;
 pub(crate) use gaps::Gap;
 pub(crate) use hand_back::{Order, Parcel, Plan, Stage};
 pub(crate) use last_points::lacking_data;
-pub(crate) use mirror::{CopyProgress, CopyView, MirrorAction, MirrorRoom};
+pub(crate) use mirror::{CopyProgress, MirrorAction, MirrorRoom};
+pub(crate) use mirror_state::{MirrorFacts, time_in_words};
 pub(crate) use offsite::test_session;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use stored::TargetSource;

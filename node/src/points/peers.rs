@@ -62,6 +62,8 @@ impl Call {
             | Self::Room
             | Self::Gaps { .. }
             | Self::OneCopies { .. }
+            | Self::MirrorFacts { .. }
+            | Self::RoundTrip(_)
             | Self::Copies { .. } => SHORT_TIMEOUT,
         }
     }
@@ -225,6 +227,8 @@ impl Points {
                 }
                 Call::Delete(deletion) => wire::encode_reply(&self.delete_here(deletion).await),
                 Call::Mirror(call) => self.answer_about_mirrors(call).await,
+                Call::MirrorFacts { groups } => success(self.mirror_facts_of(&groups)),
+                Call::RoundTrip(node) => wire::encode_reply(&self.round_trip_to(node).await),
                 Call::Stopping(node) => wire::encode_reply(&self.expect_stop_of(node).await),
                 // Reports on how well the data in these groups is protected.
                 Call::Copies { groups } => success(self.copies_of(&groups)),

@@ -125,6 +125,8 @@ fn check_mirrors(records: &mut Records) {
         ("mirror-trust", act(MirrorAction::Trust)),
         ("mirror-renew", act(MirrorAction::Renew)),
         ("mirror-check", act(MirrorAction::Check)),
+        ("mirror-facts", Call::MirrorFacts { groups: vec![longshore_core::GroupId(526)] }),
+        ("mirror-round-trip", Call::RoundTrip(longshore_core::NodeId(527))),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let view = CopyView {
@@ -146,6 +148,18 @@ fn check_mirrors(records: &mut Records) {
         "mirror-replies",
         (Duty::Mirror, view, progress, MirrorRoom { free_bytes: 525 }),
     )]);
+    let facts = super::MirrorFacts {
+        session: payload().session,
+        is_wanted: true,
+        home: Some(longshore_core::NodeId(528)),
+        image: None,
+        is_whole: false,
+        conversion: Some(Default::default()),
+        failure: Some("failure".into()),
+        unchanged_ms: 529,
+        point: Some(("pt-5-30".parse().unwrap(), 531)),
+    };
+    records.check_standard(vec![("mirror-facts-reply", facts)]);
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl Points {
         let Some(session) = runs.first().and_then(|run| state.sessions().get(&run.session)) else {
             return gap;
         };
-        let Some(WayBack::Failover(mut failover)) = self.way_back(session) else { return gap };
+        let Some(WayBack::Failover(mut failover)) = self.way_back(session, runs) else { return gap };
         if gap.hint != failover.to_string() {
             return gap;
         }

@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use longshore_core::NodeId;
 use longshore_model::messages::host_loss::FailoverCommand;
-use longshore_model::sessions::{Point, Session};
+use longshore_model::operations::Kept;
+use longshore_model::sessions::{MirroredImage, Point, Session};
 
 use super::Points;
 
@@ -13,6 +15,8 @@ pub(crate) enum WayBack {
     Failover(FailoverCommand),
     /// The session's group has lost its quorum, so the fleet must recover first.
     Recovery,
+    /// The mirror of this session is behind. Only its host knows whether it can take over.
+    AskTheMirror(String),
 }
 
 impl fmt::Display for WayBack {
@@ -20,6 +24,7 @@ impl fmt::Display for WayBack {
         match self {
             Self::Failover(command) => write!(f, "{command}"),
             Self::Recovery => f.write_str("longshore recover apply --failover"),
+            Self::AskTheMirror(name) => write!(f, "longshore project mirror {name}"),
         }
     }
 }
@@ -34,15 +39,34 @@ impl Points {
         session.point_on(|node| self.is_member(node)).or(session.restorable().next())
     }
 
-    /// The command that brings a session up on another host. `None`: no node that responds has
-    /// a point of it.
-    pub(crate) fn way_back(&self, session: &Session) -> Option<WayBack> {
-        let point = session.point_on(|node| self.responds(node))?;
+    /// The mirror of an image, if it responds and the log knows of no fault.
+    pub(super) fn sound_mirror(&self, image: &MirroredImage) -> Option<NodeId> {
+        image.mirror().filter(|node| self.responds(*node) && image.fault_of(*node).is_none())
+    }
+
+    /// The command that brings a session up on another host. `runs`: those with volumes. `None`: no
+    /// node that responds has a point of it, or its mirror.
+    pub(crate) fn way_back(&self, session: &Session, runs: &[&Kept]) -> Option<WayBack> {
         let name = &session.name;
+        if let Some(image) = session.whole_image(runs).filter(|image| self.sound_mirror(image).is_some()) {
+            return Some(if self.router.lacks_quorum_for(name) {
+                WayBack::Recovery
+            } else if image.record.in_sync {
+                WayBack::Failover(FailoverCommand::new(name))
+            } else {
+                WayBack::AskTheMirror(name.to_string())
+            });
+        }
+
+        let point = session.point_on(|node| self.responds(node))?;
+        // With an image, a plain failover takes the mirror, or nothing.
+        let has_image = session.present_image(runs).is_some();
         // The command names the point only if a plain failover would take another one.
         Some(match self.usual_point(session) {
             _ if self.router.lacks_quorum_for(name) => WayBack::Recovery,
-            Some(usual) if usual.id == point.id => WayBack::Failover(FailoverCommand::new(name)),
+            Some(usual) if usual.id == point.id && !has_image => {
+                WayBack::Failover(FailoverCommand::new(name))
+            }
             _ => WayBack::Failover(FailoverCommand::new(name).at_point(point.id)),
         })
     }

@@ -36,6 +36,16 @@ impl FakeFleet {
         self.state.lock().schedule = Some(schedule);
     }
 
+    /// Lets `shop` ask for a mirror. Each look at it gets the next of these states.
+    pub fn set_mirror(&self, states: Vec<MirrorView>) {
+        self.state.lock().mirror = states;
+    }
+
+    fn next_mirror(&self) -> MirrorView {
+        let states = &mut self.state.lock().mirror;
+        if states.len() > 1 { states.remove(0) } else { states.first().cloned().unwrap_or_default() }
+    }
+
     fn session(&self) -> SessionView {
         SessionView {
             name: "shop".to_owned(),
@@ -75,15 +85,17 @@ impl SessionService for FakeFleet {
 
     async fn begin_job(&self, name: String, submission: JobSubmission) -> Result<JobPlan, ApiError> {
         self.enter("begin_job", &format!("{name} {submission:?}")).await?;
+        let is_promotion = submission.kind == JobKind::Failover && submission.point.is_none();
+        let promoted = self.state.lock().mirror.first().filter(|_| is_promotion).cloned();
         Ok(JobPlan {
             job: (!submission.dry_run).then(|| JOB.to_owned()),
             session: name,
             kind: submission.kind,
             from: Some("alpha".to_owned()),
             to: "beta".to_owned(),
-            point: Some(point()),
+            point: promoted.is_none().then(point),
             runs: vec!["db".to_owned()],
-            discards: Vec::new(),
+            discards: Vec::from_iter(promoted.and_then(|mirror| mirror.why)),
             along: Vec::new(),
         })
     }
@@ -107,6 +119,19 @@ impl SessionService for FakeFleet {
     async fn edit_failover(&self, name: String, edit: FailoverEdit) -> Result<FailoverDetails, ApiError> {
         self.enter("edit_failover", &format!("{name} {edit:?}")).await?;
         Ok(FailoverDetails { wait_ms: edit.wait_ms, ..FailoverDetails::default() })
+    }
+
+    async fn list_mirrors(&self) -> Result<Vec<MirrorView>, ApiError> {
+        self.enter("list_mirrors", "").await?;
+        Ok(Vec::from_iter(self.state.lock().mirror.first().cloned()))
+    }
+
+    async fn inspect_mirror(&self, name: String) -> Result<MirrorView, ApiError> {
+        self.enter("inspect_mirror", &name).await.map(|()| self.next_mirror())
+    }
+
+    async fn act_on_mirror(&self, name: String, order: MirrorOrder) -> Result<MirrorView, ApiError> {
+        self.enter("act_on_mirror", &format!("{name} {:?}", order.action)).await.map(|()| self.next_mirror())
     }
 
     async fn inspect_protection(&self, name: String) -> Result<SessionProtection, ApiError> {

@@ -24,6 +24,18 @@ impl ValidationService for FakeFleet {
         })
     }
 
+    async fn try_mirrors(&self) -> Result<Checkup, ApiError> {
+        self.enter("try_mirrors", "").await?;
+        Ok(Checkup {
+            fleet: "f1".to_owned(),
+            version: "0.30.0".to_owned(),
+            nodes: 3,
+            findings: Vec::new(),
+            unknown: Vec::new(),
+            security_checked: false,
+        })
+    }
+
     async fn vitals(&self, nodes: Vec<String>) -> Result<Vitals, ApiError> {
         self.enter("vitals", &nodes.join(",")).await.map(|_| Vitals::default())
     }

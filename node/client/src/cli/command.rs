@@ -6,12 +6,13 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::access::AccessCommand;
 use super::api::ApiArgs;
-use super::args::{FormatArgs, GlobalArgs, ListArgs};
+use super::args::{FormatArgs, GlobalArgs};
 use super::audit::AuditCommand;
 use super::cache::CacheCommand;
 use super::debug::DebugCommand;
 use super::deploy::{DeployArgs, DownArgs, LogsArgs, LsArgs, UpArgs};
 use super::docker_verbs::DockerVerb;
+use super::doctor::DoctorArgs;
 use super::events::EventsArgs;
 use super::gateway::GatewayCommand;
 use super::group::GroupCommand;
@@ -97,9 +98,10 @@ Exit code 1: the fleet is unhealthy")]
 Examples:
   longshore doctor
   longshore doctor -q
+  longshore doctor --mirror
 
 Exit codes: 1 an error was found, 5 a node could not be examined")]
-    Doctor(ListArgs),
+    Doctor(DoctorArgs),
     /// Tell what the loss of a host, a broken link, a drain or a deploy would do
     #[command(after_help = "\
 Examples:

@@ -3,12 +3,25 @@
 use super::args::FormatArgs;
 use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
-use super::{incident, offsite, output, points};
-use longshore_api::types::StatusView;
+use super::project_lookup::if_found;
+use super::{incident, mirror_view, offsite, output, points};
+use longshore_api::types::{MirrorView, StatusView};
+
+#[derive(serde::Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    status: &'a StatusView,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    mirrors: &'a [MirrorView],
+}
 
 pub(super) async fn status(cli: &mut CliContext<'_>, args: FormatArgs) -> Result<(), CliError> {
-    let mut status = cli.client.status().await?;
-    let has_failed = status.unprotected.iter().any(|gap| gap.is_failure);
+    let (status, mirrors) = futures_util::future::join(cli.client.status(), cli.client.list_mirrors()).await;
+    let mut status = status?;
+    // Nodes before release 0.30.0 have no mirrors, and no route for them.
+    let mirrors = if_found(mirrors)?.unwrap_or_default();
+    let has_failed =
+        status.unprotected.iter().any(|gap| gap.is_failure) || mirrors.iter().any(mirror_view::is_failing);
     let incident = if status.warnings.is_empty() { None } else { incident::find(cli, args.format).await };
     let mut text = String::new();
     if let Some(incident) = incident {
@@ -16,10 +29,11 @@ pub(super) async fn status(cli: &mut CliContext<'_>, args: FormatArgs) -> Result
         status.unprotected.retain(|gap| incident.projects.iter().all(|project| project.name != gap.session));
         status.warnings = incident.other_warnings;
     }
-    cli.show(args.format, &status, |status, _| {
-        text + &points::unprotected(&status.unprotected)
+    cli.show(args.format, &Report { status: &status, mirrors: &mirrors }, |_, _| {
+        text + &mirror_view::block(&mirrors)
+            + &points::unprotected(&status.unprotected)
             + &offsite::summary(&status.offsite)
-            + &render(status)
+            + &render(&status)
     })?;
     match has_failed {
         true => Err(CliError::quiet(Exit::Failed)),

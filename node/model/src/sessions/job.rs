@@ -138,6 +138,8 @@ pub struct EndedJob {
     pub target: NodeId,
     pub ended: LogTime,
     pub took_ms: u64,
+    /// See [`DataJob::is_conversion`]. Since release 0.30.0.
+    pub is_conversion: Added<bool, 2>,
     pub error: Option<String>,
 }
 

@@ -454,14 +454,16 @@ impl Stored {
         let Some(data_job) = session.job.take() else { return };
         let error = error.map(clipped);
         session.note_ended_mirror_job(&data_job, error.as_ref(), now);
-        let DataJob { id, task, step, target, began, .. } = data_job;
+        let DataJob { id, task, step, target, began, is_conversion, .. } = data_job;
         if matches!(task, Task::Point { .. }) && error.is_some() {
             session.last_attempt = Some(PointAttempt { began, error: error.clone() });
         }
 
         let surplus = session.ended.len().saturating_sub(ENDED_MAX - 1);
         session.ended.drain(..surplus);
-        session.ended.push(EndedJob { id, task, step, target, ended: now, took_ms: now.0 - began.0, error });
+        let took_ms = now.0 - began.0;
+        let is_conversion = (*is_conversion).into();
+        session.ended.push(EndedJob { id, task, step, target, ended: now, took_ms, is_conversion, error });
         session.changed = now;
 
         session.expire_staged_volumes(now);

@@ -114,7 +114,16 @@ fn session() -> Session {
         set_aside: Default::default(),
         last_attempt: Some(PointAttempt { began: LogTime(437), error: Some("full".into()) }),
         job: Some(job),
-        ended: vec![EndedJob { id: JOB, task, step, target: NODE, ended, took_ms: 438, error: None }],
+        ended: vec![EndedJob {
+            id: JOB,
+            task,
+            step,
+            target: NODE,
+            ended,
+            took_ms: 438,
+            is_conversion: false.into(),
+            error: None,
+        }],
         failover: None,
     }
 }

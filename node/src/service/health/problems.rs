@@ -90,6 +90,7 @@ codes! {
     BackupIncomplete "backup-incomplete" Work Warning "A recovery point, or a copy outside the fleet, lacks a part.";
     OneCopy "one-copy" Work Warning "No other host and no target has a copy of some data.";
     BackupsOff "backups-off" Work Warning "The same, since a user has turned the backups off. It costs no points.";
+    NotMirrored "not-mirrored" Work Warning "A project has been without its mirror for minutes, or one of its copies has a fault.";
 }
 
 impl Code {
@@ -130,6 +131,7 @@ impl Code {
                 | Self::FailoverUnguarded
                 | Self::StandbyCold
                 | Self::BackupIncomplete
+                | Self::NotMirrored
         )
     }
 

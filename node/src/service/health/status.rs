@@ -236,7 +236,7 @@ impl NodeApi {
             Code::EngineAway | Code::MemoryLow => problem.nodes.contains(&self.core.me),
             // These have a place of their own.
             Code::NotProtected | Code::FailoverUnguarded | Code::BackupIncomplete => false,
-            Code::OneCopy | Code::BackupsOff => false,
+            Code::OneCopy | Code::BackupsOff | Code::NotMirrored => false,
             _ => true,
         }
     }

@@ -249,7 +249,10 @@ impl NodeApi {
         };
         self.require_format(FormatLevel::V0_29).await?;
         if file.mirror {
-            self.require_format(FormatLevel::V0_30).await?;
+            self.require_format(FormatLevel::V0_30).await.map_err(|error| ApiError {
+                message: format!("x-longshore: cannot mirror {}: {}", session.name, error.message),
+                ..error
+            })?;
         }
 
         let declaration = self.declaration_of(file, before).await?;

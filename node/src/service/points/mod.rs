@@ -7,6 +7,7 @@ mod failover;
 mod generations;
 mod imports;
 pub(super) mod jobs;
+mod mirrors;
 pub(super) mod sessions;
 mod set_aside;
 mod settings;

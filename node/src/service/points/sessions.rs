@@ -119,6 +119,21 @@ impl SessionService for NodeApi {
         }
     }
 
+    async fn list_mirrors(&self) -> Result<Vec<MirrorView>, ApiError> {
+        Ok(self.mirror_views().await)
+    }
+
+    async fn inspect_mirror(&self, name: String) -> Result<MirrorView, ApiError> {
+        self.mirror_view(&parse_session(&name)?).await
+    }
+
+    async fn act_on_mirror(&self, name: String, order: MirrorOrder) -> Result<MirrorView, ApiError> {
+        match self.confirmed().await? {
+            Some(confirmed) => confirmed.act_on_mirror(name, order).await,
+            None => self.order_mirror(parse_session(&name)?, order.action).await,
+        }
+    }
+
     async fn inspect_protection(&self, name: String) -> Result<SessionProtection, ApiError> {
         Ok(self.protection_of(&self.known_session(&parse_session(&name)?, false).await?))
     }

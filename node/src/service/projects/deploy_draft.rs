@@ -118,7 +118,7 @@ impl NodeApi {
         draft.merge()?;
         draft.connect()?;
         Box::pin(draft.validate()).await?;
-        let data = Box::pin(draft.check_data()).await?;
+        let data = Box::pin(draft.check_data(likely_host)).await?;
 
         // Nothing is changed before this line.
         let stops_for_user = order.stops_at_data_notes && !data.data_notes.is_empty();
@@ -464,7 +464,7 @@ impl<'a> DeployDraft<'a> {
     }
 
     /// Finds out which data the services start with, and whether backups can bring them back.
-    async fn check_data(&mut self) -> Result<DataFindings, ApiError> {
+    async fn check_data(&mut self, likely_host: NodeId) -> Result<DataFindings, ApiError> {
         let Self { api, name, order, request, info, known, .. } = *self;
         let file_settings = order.settings.as_ref();
         // The values of the session's keys are read only if the file declares some.
@@ -473,7 +473,11 @@ impl<'a> DeployDraft<'a> {
 
         let recovery_notes =
             Box::pin(api.check_recoverability(&session.session, request, &mut self.deployment, info)).await?;
-        let settings = Box::pin(api.plan_settings(file_settings, &session)).await?;
+        let mut settings = Box::pin(api.plan_settings(file_settings, &session)).await?;
+        if let Some(file) = file_settings.filter(|file| file.mirror) {
+            let checked = api.check_mirror(file, &session, &self.deployment, info, likely_host);
+            settings.notes.splice(..0, Box::pin(checked).await?);
+        }
         let fresh_volumes =
             Box::pin(api.fresh_volumes_of_deploy(name, known, &self.deployment, &request.folders)).await?;
 

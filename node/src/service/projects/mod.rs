@@ -30,6 +30,7 @@ mod isolation;
 mod jobs_and_hooks;
 mod lifecycle;
 mod listing;
+mod mirror_checks;
 mod moved_tags;
 mod networks;
 mod placement;

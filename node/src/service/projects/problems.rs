@@ -258,6 +258,7 @@ impl NodeApi {
     /// projects that only test a recovery point.
     pub(in crate::service) fn failures_in(&self, replicas: Vec<(GroupId, PartitionReplica)>) -> Vec<Problem> {
         let mut all = self.set_aside_problems(&replicas);
+        all.extend(self.mirror_problems(&Vec::from_iter(replicas.iter().map(|(group, _)| *group))));
         for (_, replica) in replicas {
             let now = replica.log_time();
             replica.with_state(|state| {

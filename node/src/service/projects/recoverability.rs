@@ -16,7 +16,7 @@ use crate::service::NodeApi;
 
 /// The project as it would be with the deploy on record. `None`: the log will refuse the deploy,
 /// and say why.
-fn project_after(
+pub(super) fn project_after(
     deployment: &Deployment,
     session: &Session,
     known: Option<&ProjectInfo>,

@@ -131,7 +131,11 @@ impl NodeApi {
 
         // A dry run chooses the destination, so that all projects get the same one.
         let dry_run = JobSubmission { dry_run: true, ..asked.clone() };
-        let to = Box::pin(self.submit_job(name.clone(), dry_run)).await?.to;
+        let plan = Box::pin(self.submit_job(name.clone(), dry_run.clone())).await?;
+        let may_choose = asked.kind == JobKind::Failover && asked.to.is_none() && plan.point.is_some();
+        let beside_a_mirror =
+            if may_choose { self.mirror_to_follow(&name, &companions, &dry_run).await } else { None };
+        let to = beside_a_mirror.unwrap_or(plan.to);
         let asked = JobSubmission { to: Some(to), ..asked };
 
         // A move begins only if all projects can follow. A failover must not wait for one that cannot.
@@ -145,6 +149,22 @@ impl NodeApi {
         plan.discards.extend(along.discards);
         plan.along = along.jobs;
         Ok(plan)
+    }
+
+    /// The host of a companion's mirror, if the failover of `name` can go there too. A mirrored
+    /// project has all its writes on that host only.
+    async fn mirror_to_follow(
+        &self,
+        name: &SessionId,
+        companions: &[&Neighbour],
+        dry_run: &JobSubmission,
+    ) -> Option<String> {
+        let mirrors = self.work.points.all_mirror_facts().await;
+        let is_companion = |name: &SessionId| companions.iter().any(|other| other.name == name.as_str());
+        let mut of_companions = mirrors.iter().filter(|facts| is_companion(&facts.session));
+        let to = self.node_name(of_companions.find_map(|facts| facts.image.as_ref()?.mirror())?);
+        let there = JobSubmission { to: Some(to), ..dry_run.clone() };
+        Box::pin(self.submit_job(name.clone(), there)).await.ok().map(|plan| plan.to)
     }
 
     /// Submits the same data job for each of `companions`, the projects that must change hosts

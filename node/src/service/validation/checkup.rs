@@ -29,6 +29,7 @@ const AUTHORITY_WARNING_S: u64 = 2 * 365 * DAY_S;
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Each such service needs its own line in its file.
 const SERVICE_OPEN: &str = "service-open";
+const CANNOT_MIRROR: &str = "cannot-mirror";
 const FILES_USED_PERCENT_MAX: u64 = 80;
 
 /// How this node can be reached.
@@ -147,6 +148,35 @@ impl NodeApi {
         findings.retain(|finding| security_checked || !finding.security);
         let (fleet, version) = (self.core.fleet.to_string(), crate::ports::VERSION.to_owned());
         Checkup { fleet, version, nodes, findings: merged(findings), unknown, security_checked }
+    }
+
+    /// Lets each host with an engine mount a small mirrored image.
+    pub(super) async fn try_mounts(&self) -> Result<Checkup, ApiError> {
+        let points = &self.work.points;
+        let fleet = points.fleet_at_its_best();
+        let hosts = Vec::from_iter(fleet.iter().filter(|host| host.capacity.is_some()).map(|host| host.node));
+        self.permit_nodes(Permission::Nodes, None, hosts.clone()).await?;
+        self.require_format(longshore_core::FormatLevel::V0_30).await?;
+        let is_needed = points.all_mirror_facts().await.iter().any(|facts| facts.is_wanted);
+        let severity = if is_needed { Severity::Error } else { Severity::Warning };
+
+        let nodes = hosts.len() as u32;
+        let trials = stream::iter(hosts).map(|node| async move { (node, points.try_mount_at(node).await) });
+        let mut findings = Vec::new();
+        let mut unknown = Vec::new();
+        for (node, outcome) in trials.buffered(ASKED_AT_ONCE).collect::<Vec<_>>().await {
+            let Err(failure) = outcome else { continue };
+            if points.responds(node) {
+                let remedy = "mend the host, and try again with `longshore doctor --mirror`";
+                let finding = warning(CANNOT_MIRROR, failure.text, remedy);
+                findings.push(Finding { severity, nodes: vec![self.name(node)], ..finding });
+            } else {
+                unknown.push(MissingNode { node: self.name(node), why: "it does not respond".to_owned() });
+            }
+        }
+        let fleet = self.core.fleet.to_string();
+        let version = crate::ports::VERSION.to_owned();
+        Ok(Checkup { fleet, version, nodes, findings, unknown, security_checked: false })
     }
 
     fn findings_of(&self, problems: Vec<Problem>) -> Vec<Finding> {

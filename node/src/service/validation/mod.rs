@@ -36,6 +36,13 @@ impl ValidationService for NodeApi {
         Ok(self.examine_fleet().await)
     }
 
+    async fn try_mirrors(&self) -> Result<Checkup, ApiError> {
+        match self.confirmed().await? {
+            Some(confirmed) => confirmed.try_mirrors().await,
+            None => self.try_mounts().await,
+        }
+    }
+
     async fn vitals(&self, nodes: Vec<String>) -> Result<Vitals, ApiError> {
         Ok(self.vitals_of(self.validated(&nodes)?).await)
     }

@@ -52,6 +52,18 @@ endpoints! {
         PATCH "/v1/sessions/{session}/failover", RESTORE;
         fn edit_failover(name: Path, edit: Json<FailoverEdit>) -> Json<FailoverDetails>;
 
+        /// Lists the mirrors of the projects that have one, or ask for one. Works without a quorum.
+        GET "/v1/mirrors", READ;
+        fn list_mirrors() -> Vec<MirrorView>;
+
+        /// Returns the state of a project's mirror, as its hosts see it at this moment.
+        GET "/v1/sessions/{session}/mirror", READ;
+        fn inspect_mirror(name: Path) -> Json<MirrorView>;
+
+        /// Compares the two copies of a mirrored project, or gives up that of the mirror.
+        POST "/v1/sessions/{session}/mirror", RESTORE;
+        fn act_on_mirror(name: Path, order: Json<MirrorOrder>) -> Json<MirrorView>;
+
         /// Tells where the schedule and the other settings of a session come from.
         GET "/v1/sessions/{session}/protection", READ;
         fn inspect_protection(name: Path) -> Json<SessionProtection>;

@@ -363,7 +363,8 @@ pub struct JobPlan {
     /// Names of the node that the session is on, and of the one that it will be on.
     pub from: Option<String>,
     pub to: String,
-    /// What is restored. Writes since then are lost.
+    /// What is restored. Writes since then are lost. A failover without one goes to the mirror, and
+    /// the first of `discards` says which writes the mirror has.
     pub point: Option<PointView>,
     /// Names of the containers.
     pub runs: Vec<String>,
@@ -463,5 +464,87 @@ pub struct GenerationJob {
 impl GenerationJob {
     pub fn new(generation: u32, kind: JobKind, dry_run: bool) -> Self {
         Self { generation, kind, dry_run }
+    }
+}
+
+/// How far a project's data is on a second host.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorState {
+    /// Its compose file asks for no mirror.
+    #[default]
+    Off,
+    /// It waits for data, for a second host, or for the end of a deploy.
+    Waiting,
+    /// A job brings its volumes into the mirrored image, or back out of it.
+    Converting,
+    ConversionFailed,
+    CatchingUp,
+    /// The mirror has every synced write of all volumes.
+    Mirrored,
+    /// It runs without its mirror.
+    NotMirrored,
+    /// The copy of its home is doubted, lost, or cannot be mounted.
+    HomeInDoubt,
+    HomeSilent,
+}
+
+/// The mirror of a project. Experimental; since release 0.30.0.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MirrorView {
+    pub session: String,
+    pub state: MirrorState,
+    /// The state and its reason in one sentence, such as `mirrored on birch`.
+    pub summary: String,
+    /// The fleet is at work, and the state changes without a command.
+    pub pending: bool,
+    /// Names of the node that runs the project, and of the one with the second copy.
+    pub home: Option<String>,
+    pub mirror: Option<String>,
+    /// What the image takes on each of them.
+    pub size_bytes: Option<u64>,
+    /// Of the catch-up, or of the conversion's present step.
+    pub percent: Option<u8>,
+    /// Between the two nodes. Each commit waits for it. A listing does not measure it.
+    pub round_trip_us: Option<u64>,
+    /// Unix time since which it is mirrored, or is not.
+    pub since_ms: Option<u64>,
+    /// If the home is silent or in doubt, and the mirror can take over: the mirror has every synced
+    /// write until this Unix time.
+    pub whole_until_ms: Option<u64>,
+    pub why: Option<String>,
+    /// What to do about it.
+    pub hint: Option<String>,
+    /// Why the image is smaller than it should be.
+    pub cannot_grow: Option<String>,
+    /// The ids of the session's jobs that are conversions. Their `kind` is `move`.
+    pub conversions: Vec<String>,
+}
+
+/// What an operator can do to a mirror.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorAction {
+    /// Begins to compare the two copies. A difference ends the state `mirrored`.
+    Check,
+    /// Deletes the mirror's copy, so that the fleet makes a new one.
+    Renew,
+    /// Accepts the home's copy despite its doubt, and deletes the mirror's.
+    Trust,
+}
+
+/// Asks for one such action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct MirrorOrder {
+    pub action: MirrorAction,
+}
+
+impl MirrorOrder {
+    pub fn new(action: MirrorAction) -> Self {
+        Self { action }
     }
 }

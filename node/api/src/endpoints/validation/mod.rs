@@ -13,6 +13,12 @@ endpoints! {
         GET "/v1/doctor", READ;
         fn checkup() -> Json<Checkup>;
 
+        /// Lets every host with an engine format, mount and delete a small mirrored image.
+        ///
+        /// A host that fails is an error if a project asks for a mirror, and otherwise a warning.
+        POST "/v1/doctor/mirrors", NODES;
+        fn try_mirrors() -> Json<Checkup>;
+
         /// Lets nodes send probes or requests for keys, and returns their latencies.
         POST "/v1/validation/load", ADMIN;
         fn apply_load(request: Json<LoadRequest>) -> Json<LoadResult>;

@@ -19,6 +19,7 @@ mod in_place;
 mod local_builds;
 mod logs;
 mod ls;
+mod mirroring;
 mod mount_points;
 mod mounts;
 mod one_off;

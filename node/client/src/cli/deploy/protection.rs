@@ -9,6 +9,7 @@ use longshore_api::types::*;
 use longshore_compose::{Consistency, Protection};
 use longshore_core::{Instant, Runtime};
 
+use super::mirroring::{self, Outcome, Until};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::output::printable;
@@ -122,10 +123,12 @@ async fn ask_host_loss(client: &Client, name: &str) -> Result<Option<String>, Cl
 }
 
 /// The end of `up`'s output: the notes about protection, and the line "If its host dies".
-async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> String {
+async fn last_lines(client: Client, name: &str, has_plain_failover: bool, has_image: bool) -> String {
     let notes = notes(&client, name, has_plain_failover).await.unwrap_or_default();
     let mut lines = Vec::from_iter(notes.iter().map(|note| format!("note: {note}")));
-    match ask_host_loss(&client, name).await {
+    // The forecast counts only backups, so it would overstate the loss of a mirrored project.
+    let host_loss = if has_image { Ok(None) } else { ask_host_loss(&client, name).await };
+    match host_loss {
         Ok(line) => lines.extend(line),
         // An older node lacks this endpoint.
         Err(error) if is_not_found(&error) => {}
@@ -134,16 +137,40 @@ async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> Str
     lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
-/// Ends `up` with what the death of the project's host would do. The deploy is done, so this never
-/// fails, and Ctrl-C only skips it.
-pub(super) async fn report(cli: &mut CliContext<'_>, name: &str, has_plain_failover: bool) {
+/// What the end of `up` needs to know about its file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ending {
+    /// `failover` is a single value, which concerns only projects without data.
+    pub(super) has_plain_failover: bool,
+    pub(super) is_mirrored: bool,
+    pub(super) follows_mirror: Until,
+}
+
+/// Ends `up` with what the death of the project's host would do, or with the state of its mirror.
+/// The deploy is done, so this never fails, and Ctrl-C only skips it.
+pub(super) async fn report(cli: &mut CliContext<'_>, name: &str, ending: Ending) {
+    let mut has_image = false;
+    let mirror = match mirroring::follow(cli, name, ending.follows_mirror).await {
+        Outcome::Interrupted => return,
+        Outcome::Seen(view) => {
+            has_image = view.state == MirrorState::Mirrored || view.state == MirrorState::CatchingUp;
+            mirroring::last_lines(&view)
+        }
+        Outcome::Unknown(why) if ending.is_mirrored => {
+            let line =
+                format!("{name}: its mirror is unknown ({why}); ask `longshore project mirror {name}`");
+            printable(&line) + "\n"
+        }
+        Outcome::Off | Outcome::Unknown(_) => String::new(),
+    };
+
     let client = cli.client.clone().with_reply_timeout(LINE_TIMEOUT);
     let text = tokio::select! {
         biased;
-        () = &mut cli.interrupt => return,
-        text = Box::pin(last_lines(client, name, has_plain_failover)) => text,
+        () = &mut cli.interrupt => String::new(),
+        text = Box::pin(last_lines(client, name, ending.has_plain_failover, has_image)) => text,
     };
-    cli.terminal.report(&text);
+    cli.terminal.report(&(text + &mirror));
 }
 
 /// The line "If its host dies" for a listing. Empty if the node cannot tell it at once.

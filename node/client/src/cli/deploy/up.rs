@@ -7,6 +7,8 @@ use longshore_compose::{Failover, Input, Project};
 use super::data_notes::DataNotes;
 use super::folders::{self, Detached};
 use super::local_builds::LocalBuilds;
+use super::mirroring::{self, Until};
+use super::protection::Ending;
 use super::{LOCAL, UpArgs, config, follow, in_place, placeholders, prebuilt, protection, request, web};
 use crate::cli::args::Format;
 use crate::cli::cli_context::CliContext;
@@ -139,13 +141,23 @@ pub(super) async fn roll_out(
 ) -> Result<(), CliError> {
     let format = args.format.format;
     let after = if args.dry_run { AfterSubmit::ShowDryRun } else { AfterSubmit::new(args.detaches()) };
-    // Whether `failover` in the file is a single value, which concerns only projects without data.
-    let has_plain_failover = project.protection.has_plain_failover;
+    let is_mirrored = project.protection.is_mirrored;
+    let is_first_mirror = is_mirrored && mirroring::is_first(&cli.client, &project.name).await?;
+    // A catch-up can take hours, and the services are ready without it.
+    let follows_mirror = if args.deploys_a_commit() {
+        Until::Now
+    } else if is_first_mirror && !args.wait {
+        Until::Mirrored
+    } else {
+        Until::Converted
+    };
+    let ending =
+        Ending { has_plain_failover: project.protection.has_plain_failover, is_mirrored, follows_mirror };
 
     let begun = Box::pin(put_on_record(cli, project, args)).await?;
     conclude(cli, &begun, format, after).await?;
     if after == AfterSubmit::Wait {
-        protection::report(cli, &begun.project, has_plain_failover).await;
+        protection::report(cli, &begun.project, ending).await;
     }
     Ok(())
 }

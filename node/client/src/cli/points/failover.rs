@@ -13,10 +13,10 @@ pub(in crate::cli) struct FailoverArgs {
     /// Name of the project
     #[arg(value_name = "PROJECT")]
     session: String,
-    /// Node to go to [default: one with the recovery point]
+    /// Node to go to [default: the mirror, or one with the recovery point]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// Recovery point to restore [default: the newest]
+    /// Recovery point to restore [default: the mirror, or else the newest]
     #[arg(long)]
     point: Option<String>,
     #[command(flatten)]
@@ -72,7 +72,12 @@ pub(super) async fn failover(cli: &mut CliContext<'_>, args: FailoverArgs) -> Re
     // The end of a lease makes --confirmed-off needless.
     let is_guarded = cli.client.inspect_session(&name).await?.failover.is_some_and(|auto| auto.guarded);
     if confirmed_off || is_guarded || home.is_ok_and(|home| home.state == NodeState::Alive) {
-        cli.terminal.confirm("Fail over, and lose these writes?", how.yes)?;
+        let question = if render::is_promotion(&plan) {
+            "Fail over to the mirror?"
+        } else {
+            "Fail over, and lose these writes?"
+        };
+        cli.terminal.confirm(question, how.yes)?;
     }
     let asked = JobSubmission { point: plan.point.map(|point| point.id), dry_run: false, ..asked };
     let plan = jobs::begin(cli, &name, &asked).await?;

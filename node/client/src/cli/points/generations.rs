@@ -29,7 +29,13 @@ pub(in crate::cli) struct UndoArgs {
     job: JobArgs,
 }
 
-fn row(view: &GenerationView) -> Vec<Text> {
+/// Whether a conversion for the mirror has created a generation. Any other move changes the node.
+fn is_converted(view: &GenerationView, all: &[GenerationView]) -> bool {
+    let mut replaced = all.iter().filter(|old| old.replaced_at_ms == view.began_at_ms);
+    view.origin == Some(JobKind::Move) && replaced.any(|old| old.node == view.node)
+}
+
+fn row(view: &GenerationView, all: &[GenerationView]) -> Vec<Text> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let time = |unix_ms: Option<u64>| or_dash(unix_ms.map(output::time));
     let role = match (view.present, view.undo) {
@@ -38,7 +44,8 @@ fn row(view: &GenerationView) -> Vec<Text> {
         (false, false) => "",
     };
     let away = if view.responds { "" } else { " (away)" };
-    let origin = view.origin.map(|kind| format!("{} ({})", time(view.began_at_ms), data_jobs::kind(kind)));
+    let kind = |kind| if is_converted(view, all) { "conversion".to_owned() } else { data_jobs::kind(kind) };
+    let origin = view.origin.map(|origin| format!("{} ({})", time(view.began_at_ms), kind(origin)));
     let cells = [
         format!("{}{role}", view.number),
         or_dash(view.node.clone()) + away,
@@ -54,7 +61,7 @@ fn table(all: &[GenerationView], colour: bool) -> String {
     let head = ["GENERATION", "NODE", "CREATED", "REPLACED", "LACKS WRITES SINCE", "EXPIRES IN"];
     let mut by_number = Vec::from_iter(all);
     by_number.sort_by_key(|view| view.number);
-    let mut text = output::table(&head, by_number.into_iter().map(row).collect(), colour);
+    let mut text = output::table(&head, by_number.into_iter().map(|view| row(view, all)).collect(), colour);
     for view in all.iter().filter(|view| !view.present) {
         let kept = Vec::from_iter(view.volumes.iter().filter(|it| it.kept).map(|it| it.on_engine.as_str()));
         if !kept.is_empty() {

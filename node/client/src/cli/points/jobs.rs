@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::mirror::known_mirror;
 use super::render;
 use crate::cli::args::Format;
 use crate::cli::cli_context::CliContext;
@@ -111,7 +112,16 @@ pub(super) async fn finish(cli: &mut CliContext<'_>, plan: &JobPlan, args: JobAr
     };
     let places = project.as_ref().map(project_view::whereabouts).filter(|_| has_folders).unwrap_or_default();
     let warnings = project.as_ref().map(project_view::warnings).unwrap_or_default();
-    cli.show(args.format, &view, |view, _| render::done(plan, view, &job) + &places + &warnings)
+    cli.show(args.format, &view, |view, _| render::done(plan, view, &job) + &places + &warnings)?;
+
+    // New volumes begin without a mirror.
+    let mirror = known_mirror(cli, &view.name).await;
+    if !matches!(mirror.state, MirrorState::Off | MirrorState::Mirrored) {
+        let name = &view.name;
+        cli.terminal
+            .report(&format!("note: {name} is not mirrored yet; see `longshore project mirror {name}`\n"));
+    }
+    Ok(())
 }
 
 /// Ends the job of a session, and says which data that leaves it with.
@@ -119,7 +129,8 @@ pub(super) async fn cancel(cli: &mut CliContext<'_>, name: &str) -> Result<Sessi
     let view = cli.client.cancel_job(name).await?;
     if let Some(job) = view.jobs.iter().rfind(|job| !job.running) {
         let data = data_jobs::data_at(name, job).map(|data| format!("; {data}")).unwrap_or_default();
-        cli.terminal.report(&format!("the {} was cancelled{data}\n", data_jobs::kind(job.kind)));
+        let kind = render::job_kind(job, &known_mirror(cli, name).await);
+        cli.terminal.report(&format!("the {kind} was cancelled{data}\n"));
     }
     Ok(view)
 }

@@ -7,6 +7,7 @@ mod files;
 mod generations;
 mod jobs;
 mod last_points;
+mod mirror;
 mod render;
 mod replacing;
 mod schedule;

@@ -3,8 +3,8 @@
 use comfy_table::Color;
 
 use crate::cli::data_jobs::{kind, step_line};
-use crate::cli::offsite;
 use crate::cli::output::{self, Text, bytes, one_line, span};
+use crate::cli::{mirror_view, offsite};
 use longshore_api::types::*;
 use longshore_model::messages::host_loss::was_not_needed;
 
@@ -92,6 +92,11 @@ pub(super) fn replaces_data(plan: &JobPlan) -> bool {
     plan.from.is_some() || plan.point.as_ref().is_some_and(|point| point.session == plan.session)
 }
 
+/// Whether it is a failover to the mirror.
+pub(super) fn is_promotion(plan: &JobPlan) -> bool {
+    plan.kind == JobKind::Failover && plan.point.is_none()
+}
+
 pub(super) fn plan(plan: &JobPlan) -> String {
     let place = match plan.from.as_ref().filter(|from| **from != plan.to) {
         Some(from) => format!("from {from} to {}", plan.to),
@@ -111,6 +116,11 @@ pub(super) fn plan(plan: &JobPlan) -> String {
             text += &format!("  writes of up to {minutes} are lost; the present volumes are retained\n");
         }
     }
+    let mut discards = plan.discards.iter();
+    if is_promotion(plan) {
+        text += "  it starts on its mirror; the present volumes are retained\n";
+        text.extend(discards.next().map(|writes| format!("  {}\n", one_line(writes))));
+    }
     for other in &plan.along {
         let (name, kind) = (&other.session, kind(plan.kind));
         text += &match &other.refusal {
@@ -118,11 +128,8 @@ pub(super) fn plan(plan: &JobPlan) -> String {
             Some(why) => format!("  {name} shares a network with it, but stays behind: {}\n", one_line(why)),
         };
     }
-    text + &plan
-        .discards
-        .iter()
-        .map(|change| format!("  discards: {}\n", one_line(change)))
-        .collect::<String>()
+    text.extend(discards.map(|change| format!("  discards: {}\n", one_line(change))));
+    text
 }
 
 fn took(job: &JobView) -> String {
@@ -193,18 +200,23 @@ pub(super) fn sessions(all: &[SessionView], colour: bool) -> String {
     output::table(&head, all.iter().map(row).collect(), colour)
 }
 
-fn job(job: &JobView) -> String {
+/// What to call a job. The API counts a conversion for the mirror among the moves.
+pub(super) fn job_kind(job: &JobView, mirror: &MirrorView) -> String {
+    if mirror.conversions.contains(&job.id) { "conversion".to_owned() } else { kind(job.kind) }
+}
+
+fn job(job: &JobView, mirror: &MirrorView) -> String {
     let state = match &job.error {
         _ if job.running => step_line(job),
         Some(error) if was_not_needed(error) => one_line(error),
         Some(error) => format!("failed: {}", one_line(error)),
         None => format!("done in {:.1} s", job.took_ms as f64 / 1e3),
     };
-    format!("{} {}: {state}", job.id, kind(job.kind))
+    format!("{} {}: {state}", job.id, job_kind(job, mirror))
 }
 
 /// `wait`: before its automatic failover, in words.
-pub(super) fn session(noun: &str, view: &SessionView, wait: &str) -> String {
+pub(super) fn session(noun: &str, view: &SessionView, wait: &str, mirror: &MirrorView) -> String {
     let lines = |lines: Vec<String>| lines.join("\n");
     let volume = |(given, name): (&String, &String)| {
         if given == name { given.clone() } else { format!("{given} (as {name})") }
@@ -213,6 +225,11 @@ pub(super) fn session(noun: &str, view: &SessionView, wait: &str) -> String {
         |old: &RetainedVolume| format!("{} on {}, for {}", old.name, old.node, span(old.expires_in_ms));
     let newest =
         |point: &PointView| format!(", the newest {} on {}", output::ago(point.age_ms), holders(point));
+    let mirror_state = if mirror.state == MirrorState::Off {
+        Vec::new()
+    } else {
+        [vec![mirror_view::summary(mirror)], mirror_view::advice(mirror)].concat()
+    };
     let mut pairs = vec![
         (noun, format!("{}, version {}", view.name, view.version)),
         (
@@ -222,6 +239,7 @@ pub(super) fn session(noun: &str, view: &SessionView, wait: &str) -> String {
         ("node", view.home.clone().unwrap_or_default()),
         ("runs", listed(&view.runs)),
         ("volumes", lines(view.volumes.iter().map(volume).collect())),
+        ("mirror", lines(mirror_state)),
         ("schedule", schedule(view.schedule)),
         ("also kept", offsite::retention(view.backup.retention)),
         (
@@ -237,7 +255,7 @@ pub(super) fn session(noun: &str, view: &SessionView, wait: &str) -> String {
         ("labels", lines(view.labels.iter().map(|(name, value)| format!("{name}={value}")).collect())),
         ("quota", view.quota_bytes.map(bytes).unwrap_or_default()),
         ("ttl", view.ttl_ms.map(span).unwrap_or_default()),
-        ("jobs", lines(view.jobs.iter().map(job).collect())),
+        ("jobs", lines(view.jobs.iter().map(|it| job(it, mirror)).collect())),
     ];
     pairs.retain(|(_, value)| !value.is_empty());
     output::fields(&pairs)

@@ -9,6 +9,7 @@ use super::failover::{FailoverArgs, failover};
 use super::generations::{self, UndoArgs};
 use super::jobs::{self, JobArgs};
 use super::last_points::confirm_expiry;
+use super::mirror::{MirrorArgs, known_mirror, mirror};
 use super::schedule::{BackupArgs, ScheduleArgs, shortfall};
 use super::waits;
 use super::{render, replacing};
@@ -115,8 +116,20 @@ Examples:
         #[command(flatten)]
         job: JobArgs,
     },
-    /// Bring up a project of a dead host from a recovery point; later writes are lost
+    /// Show whether a second host has every write of a project; experimental
     #[command(after_help = "\
+`x-longshore: {mirror: true}` at the top level of the compose file turns the mirror on.
+
+Examples:
+  longshore project mirror shop
+  longshore project mirror shop --check
+  longshore project mirror shop --renew")]
+    Mirror(MirrorArgs),
+    /// Bring up a project of a dead host from its mirror or a recovery point; later writes are lost
+    #[command(after_help = "\
+A mirrored project goes to its mirror, unless --point names a recovery point, or the newest one
+has later writes.
+
 Examples:
   longshore project failover shop --dry-run
   longshore project failover shop --confirmed-off --to birch")]
@@ -266,7 +279,9 @@ pub(in crate::cli) async fn sessions(
         SessionCommand::Create(args) => {
             let view = create(cli, &args).await?;
             let wait = waits::describe_wait(cli, &view).await;
-            cli.show(args.name.format.format, &view, |view, _| render::session("session", view, &wait))
+            cli.show(args.name.format.format, &view, |view, _| {
+                render::session("session", view, &wait, &MirrorView::default())
+            })
         }
         SessionCommand::Project(command) => project(cli, "session", command).await,
     }
@@ -293,13 +308,15 @@ pub(in crate::cli) async fn project(
         }
         ProjectCommand::Defaults(args) => return defaults::defaults(cli, args).await,
         ProjectCommand::Undo(args) => return generations::undo(cli, args).await,
+        ProjectCommand::Mirror(args) => return mirror(cli, args).await,
         ProjectCommand::Failover(args) => return failover(cli, args).await,
         ProjectCommand::Set(args) => (set(cli, &args).await?, args.name.format),
         ProjectCommand::Inspect(name) => (cli.client.inspect_session(&name.session).await?, name.format),
         ProjectCommand::Cancel(name) => (jobs::cancel(cli, &name.session).await?, name.format),
     };
     let wait = waits::describe_wait(cli, &view).await;
-    cli.show(format.format, &view, |view, _| render::session(noun, view, &wait))?;
+    let mirror = known_mirror(cli, &view.name).await;
+    cli.show(format.format, &view, |view, _| render::session(noun, view, &wait, &mirror))?;
     defaults::note_origins(cli, &view.name).await;
     Ok(())
 }

@@ -17,6 +17,7 @@ mod launch;
 mod listings;
 mod local_builds;
 mod manual;
+mod mirror;
 mod policy;
 mod pull;
 mod recover;

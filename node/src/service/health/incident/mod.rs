@@ -112,7 +112,8 @@ impl NodeApi {
         let is_lost =
             |group| self.router.has_lost_quorum(group) && self.router.serving_replica(group).is_none();
         runs.extend(points.catalogued(is_lost).into_iter().flat_map(|entry| entry.runs));
-        let gaps = [points.gaps_here(), afar].concat();
+        let mut gaps = [points.gaps_here(), afar].concat();
+        Box::pin(points.ask_mirrors_about(&mut gaps)).await;
 
         let mut all: BTreeMap<&SessionId, Stranded> = BTreeMap::new();
         for run in &runs {

@@ -80,10 +80,14 @@ impl NodeApi {
                 draft.source.as_ref().filter(|(point, _)| draft.info.session.point(point.id).is_some());
             let named =
                 named.map(|(point, _)| WayBack::Failover(FailoverCommand::new(name).at_point(point.id)));
-            let hint = named.or_else(|| self.work.points.way_back(&draft.info.session));
+            let runs = Vec::from_iter(&draft.info.runs);
+            let hint = named.or_else(|| self.work.points.way_back(&draft.info.session, &runs));
             conflict(format!("{name} is on {host}, which does not respond")).hint(match hint {
                 Some(WayBack::Failover(command)) => {
                     format!("if {host} is off, bring it up elsewhere with `{command} --confirmed-off`")
+                }
+                Some(command @ WayBack::AskTheMirror(_)) => {
+                    format!("`{command}` says what brings it up elsewhere")
                 }
                 Some(command) => format!("bring it up elsewhere with `{command}`"),
                 None => format!("bring {host} back: no other node that responds has a recovery point"),
@@ -323,7 +327,10 @@ impl NodeApi {
             }
             (false, false) if !asked.dry_run => {
                 let message = format!("{host} does not respond, and may still run the containers of {name}");
-                let usual = self.work.points.usual_point(&draft.info.session).map(|it| it.id.to_string());
+                // With an image, a failover takes a point only if the command names it.
+                let has_image = draft.info.session.present_image(&Vec::from_iter(&draft.info.runs)).is_some();
+                let usual = self.work.points.usual_point(&draft.info.session).filter(|_| !has_image);
+                let usual = usual.map(|it| it.id.to_string());
                 let chosen = asked.point.iter().filter(|point| Some(*point) != usual.as_ref());
                 let mut command = format!("longshore project failover {name} --confirmed-off");
                 command.extend(chosen.map(|point| format!(" --point {point}")));

@@ -2,10 +2,10 @@
 
 use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
-use longshore_model::sessions::MirroredImage;
+use longshore_model::sessions::{MirroredImage, Step, Task};
 
 use super::{Draft, conflict};
-use crate::points::CopyProgress;
+use crate::points::{CopyProgress, time_in_words};
 use crate::service::NodeApi;
 
 /// A mirror that can be promoted.
@@ -13,15 +13,6 @@ pub(super) struct WholeMirror {
     pub(super) node: NodeId,
     /// It has all synced writes until this time. `None`: it follows its home at this moment.
     until_ms: Option<u64>,
-}
-
-/// A time of day for people, such as `12:03:07 UTC`, with the date unless that is today's.
-fn time_in_words(unix_ms: u64) -> String {
-    let at =
-        |unix_ms: u64| chrono::DateTime::from_timestamp_millis(unix_ms.cast_signed()).unwrap_or_default();
-    let time = at(unix_ms);
-    let is_today = time.date_naive() == at(Runtime::unix_time_ms()).date_naive();
-    time.format(if is_today { "%H:%M:%S UTC" } else { "%Y-%m-%d %H:%M:%S UTC" }).to_string()
 }
 
 impl NodeApi {
@@ -43,7 +34,10 @@ impl NodeApi {
             }
             None => return Err(format!("the process of its mirror on {host} does not answer")),
         };
-        let is_current = image.record.in_sync && view.progress == CopyProgress::Following;
+        let is_current = image.record.in_sync
+            && view.progress == CopyProgress::Following
+            && image.fault_of(image.home()).is_none()
+            && self.work.points.responds(image.home());
         Ok(WholeMirror { node, until_ms: (!is_current).then_some(until_ms) })
     }
 
@@ -61,11 +55,20 @@ impl NodeApi {
         let Some(image) = session.present_image(&runs).filter(|_| asked.point.is_none()) else {
             return Ok(None);
         };
+        // The command then only hastens that failover, so its plan must show the point.
+        let automatic = session.job.as_ref().filter(|job| matches!(job.task, Task::AutoFailover { .. }));
+        if asked.to.is_none() && automatic.is_some_and(|job| job.step != Step::Verify && !job.is_promotion())
+        {
+            let remark = "what only its mirror has, since the automatic failover has begun with the backup";
+            draft.remarks.push(remark.to_owned());
+            return Ok(None);
+        }
+
         let point = self.work.points.usual_point(session);
         let refuse = |why: String, first_way: &str| {
             let second_way = match point {
                 Some(point) => {
-                    let time = time_in_words(point.unix_ms);
+                    let time = time_in_words(point.unix_ms, Runtime::unix_time_ms());
                     format!("add `--point {}` to return to the backup of {time}", point.id)
                 }
                 None => "bring its host back: there is no backup".to_owned(),
@@ -89,17 +92,22 @@ impl NodeApi {
             return Err(refuse(format!("its mirror is on {host}, not on {to}"), "leave out `--to`, or "));
         }
 
-        let Some(until_ms) = mirror.until_ms else { return Ok(Some(mirror)) };
-        let until = time_in_words(until_ms);
+        let home = self.node_name(image.home());
+        let Some(until_ms) = mirror.until_ms else {
+            draft.remarks.push(format!(
+                "{host} has every write, and {home} stops the containers first; nothing is lost"
+            ));
+            return Ok(Some(mirror));
+        };
+        let until = time_in_words(until_ms, Runtime::unix_time_ms());
         if point.is_some_and(|point| point.unix_ms > until_ms) {
             let remark = format!("the mirror on {host}, which is older than the backup: it ends at {until}");
             draft.remarks.push(remark);
             return Ok(None);
         }
-        let home = self.node_name(image.home());
-        draft.remarks.push(format!(
-            "anything that {home} has accepted after {until}; {host} has every write until then"
-        ));
+        draft
+            .remarks
+            .push(format!("{host} has every write until {until}; anything {home} accepted later is lost"));
         Ok(Some(mirror))
     }
 }

@@ -117,6 +117,8 @@ pub(super) async fn up(cli: &mut CliContext<'_>, files: &Files, options: UpOptio
         on: options.on.clone(),
         take_over: options.take_over,
         no_point: options.no_point,
+        // These end when the services are ready.
+        wait: options.detach || options.wait || options.wait_timeout.is_some(),
         // All other options have the defaults of an empty command line.
         ..args_of(&[])?
     };
