@@ -136,6 +136,7 @@ impl Scheduler {
                 changes.extend(self.remind_mirrors(session, pass.nodes));
                 changes.extend(forget_volumes_of_former_members(session, pass.nodes));
             }
+            self.remind_of_conversion(session, pass);
             changes.extend(self.tend(session, pass));
             self.propose(&session.name, changes);
         }
@@ -384,11 +385,6 @@ impl Scheduler {
         if session.has_expired(now) && state.sessions().get(&session.name).is_some() {
             return Some(SessionChange::Expire);
         }
-        let has_to_do_with_mirrors =
-            session.mirror_setting().is_some() || !session.mirroring.images.is_empty();
-        if has_to_do_with_mirrors && let Some(change) = self.due_conversion(session, pass) {
-            return Some(change);
-        }
         if session.policy.is_none() && nodes.draining.is_empty() {
             return None;
         }
@@ -438,36 +434,29 @@ impl Scheduler {
         })))
     }
 
-    /// The move on the same host that brings the session's volumes into a mirrored image, or out
-    /// of one, if that is due.
-    fn due_conversion(&self, session: &Session, pass: Pass<'_>) -> Option<SessionChange> {
+    /// Reminds the home if its volumes must go into a mirrored image, or out of one.
+    fn remind_of_conversion(&self, session: &Session, pass: Pass<'_>) {
+        if session.mirror_setting().is_none() && session.mirroring.images.is_empty() {
+            return;
+        }
         let stateful: Vec<&Kept> = pass.state.operations().stateful(&session.name).collect();
-        let home = common_home(&stateful)?;
-        let project = pass.state.projects().get(&session.name)?;
-        let is_possible = session.mirror_setting().is_none() || self.points.can_mirror();
-        let is_at_rest =
-            !project.phase.is_rolling() && !project.is_starting() && !session.awaits_last_point();
-        // A drain's move fills an image on its target.
-        let is_staying = !pass.nodes.draining.contains(&home);
-        let is_due = session.needs_conversion(&stateful) && !session.conversion_must_pause(pass.now);
-        let can_begin =
-            is_possible && is_at_rest && is_staying && self.can_work_at(home, session, &stateful, pass.nodes);
-        (is_due && can_begin).then(|| {
-            SessionChange::Begin(Box::new(JobRequest {
-                task: Task::Move,
-                source: None,
-                target: None,
-                is_bounded: false.into(),
-                may_retarget: false,
-                checked: Some((Some(home), session.version)),
-            }))
-        })
+        if let Some(project) = pass.state.projects().get(&session.name)
+            && let Some(home) = self.points.home_to_convert(session, project, &stateful, pass.now)
+            && !self.is_silent(home)
+        {
+            self.points.remind(home, &session.name, Duty::Mirror);
+        }
     }
 
     /// Reminds the nodes whose copies of mirrored images may lag behind the record. Returns the
     /// changes that forget the discarded copies of former members.
     fn remind_mirrors(&self, session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
-        for node in session.nodes_with_mirror_work() {
+        let is_leaving = |node: NodeId| nodes.draining.contains(&node) || !nodes.is_reliable(node);
+        let losing_mirrors =
+            session.mirroring.images.iter().filter(|image| image.mirror().is_some_and(is_leaving));
+        for node in
+            session.nodes_with_mirror_work().into_iter().chain(losing_mirrors.map(MirroredImage::home))
+        {
             if nodes.members.contains(&node) && !self.is_silent(node) {
                 self.points.remind(node, &session.name, Duty::Mirror);
             }

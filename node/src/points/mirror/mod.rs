@@ -4,10 +4,12 @@
 //! |---|---|
 //! | [`serving`] | keeps the processes of one copy running, from its note alone |
 //! | [`tending`] | brings the notes and the log of a session into agreement |
+//! | [`conversion`] | begins the job that brings volumes into an image, or out of one |
 //! | [`staging`] | the steps of jobs that fill volumes in an image |
 //! | [`promotion`] | the steps of a failover to the mirror |
 //! | [`requests`] | what other nodes and users ask about copies |
 
+mod conversion;
 mod promotion;
 mod requests;
 mod serving;

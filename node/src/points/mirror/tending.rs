@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_core::{FormatLevel, NodeId, Runtime};
+use longshore_core::{NodeId, Runtime};
 use longshore_model::comeback::Subject;
 use longshore_model::operations::{Kept, RunPlan, SessionId};
 use longshore_model::sessions::*;
@@ -50,7 +50,7 @@ impl Points {
             }
         }
         if changes.is_empty() {
-            return Ok(());
+            return Box::pin(self.begin_conversion(&info)).await;
         }
 
         let mut outcome = Ok(());
@@ -237,12 +237,6 @@ impl Points {
             .map_err(Failure::lasting)?;
         nodes.sort_by_key(|node| !complete.contains(node));
         Ok(nodes)
-    }
-
-    /// Whether jobs may put volumes into images: all nodes know how, and one could be the mirror.
-    pub(crate) fn can_mirror(&self) -> bool {
-        let has_second_host = self.core.group.with_state(|state| state.membership.members().nth(1).is_some());
-        has_second_host && self.router.knows(FormatLevel::V0_30)
     }
 
     async fn delete_copy(&self, discarded: &DiscardedCopy) -> Result<(), Failure> {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use longshore_core::{FormatLevel, Instant, Runtime};
 use longshore_model::container::{ContainerSpec, ServiceSetup, Spot, Store};
 use longshore_model::projects::{Phase, Pin, ProjectChange, ProjectInfo, SpotReport, spot_of};
+use longshore_model::sessions::SessionRead;
 
 use super::anonymous::is_id;
 use super::folders::volume_of;
@@ -30,6 +31,16 @@ const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// A project's record, and the ids of the containers that were here when it was read.
 type Watched = BTreeMap<String, (Vec<String>, ProjectInfo)>;
+
+/// Why a host looks at the spots of a project.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Look {
+    Routine,
+    /// The containers may have changed, so it also finds the spots that are meant for data.
+    NewContainers,
+    /// The same, and those count as written. A mirror must have a spot before its first write.
+    BeforeMirroring,
+}
 
 /// What the node cannot read may be data.
 fn or_written(found: Result<bool, EngineError>) -> Result<bool, EngineError> {
@@ -112,7 +123,8 @@ impl Hosting {
                 if has_changed {
                     self.note_strangers(name, &containers, users).await?;
                 }
-                if !self.news(info, &containers, has_changed).await?.is_empty() {
+                let look = if has_changed { Look::NewContainers } else { Look::Routine };
+                if !self.news(info, &containers, look).await?.is_empty() {
                     watched.remove(name);
                     self.tend(name).await?;
                 }
@@ -152,7 +164,9 @@ impl Hosting {
         if info.project.phase == Phase::RollingBack {
             self.bring_back(&info, &containers).await;
         }
-        let reports = self.news(&info, &containers, true).await?;
+        let look =
+            if self.is_to_be_mirrored(&info).await? { Look::BeforeMirroring } else { Look::NewContainers };
+        let reports = self.news(&info, &containers, look).await?;
         if !reports.is_empty() {
             let change = ProjectChange::Spots { node: me, reports };
             let replied = self.parts.router.change_project(&info.project.name, change, me.into()).await;
@@ -164,6 +178,17 @@ impl Hosting {
             }
         }
         Ok(())
+    }
+
+    /// Whether the project's compose file asks for a mirror.
+    async fn is_to_be_mirrored(&self, info: &ProjectInfo) -> Result<bool, EngineError> {
+        if self.parts.core.formats.agreed() < FormatLevel::V0_30 {
+            return Ok(false);
+        }
+        let name = &info.project.name;
+        let read = SessionRead::One { name: name.clone(), with_values: false };
+        let found = self.parts.router.sessions(name.partition(), read).await.map_err(undecided)?;
+        Ok(found.iter().any(|info| info.session.mirror_setting().is_some()))
     }
 
     /// A container that has kept running needs the files that it had before the failed deploy.
@@ -198,12 +223,12 @@ impl Hosting {
             .collect())
     }
 
-    /// What the record does not have yet. `are_new`: the containers may have changed.
+    /// What the record does not have yet.
     async fn news(
         &self,
         info: &ProjectInfo,
         containers: &[(&MountUser, &ContainerSpec)],
-        are_new: bool,
+        look: Look,
     ) -> Result<Vec<SpotReport>, EngineError> {
         let (project, mut reports) = (&info.project, BTreeMap::new());
         let _turn = self.turn(project.name.as_str()).await;
@@ -224,9 +249,11 @@ impl Hosting {
                     Spot::Folder(path) => {
                         report.is_written = is_plain || or_written(self.is_folder_written(&volume).await)?;
                         report.is_in_place = self.locate(&volume).await?.state == FolderState::InPlace;
-                        report.is_written || are_new && self.is_meant_for_data(spec, path, &volume).await?
+                        report.is_written
+                            || (look != Look::Routine && self.is_meant_for_data(spec, path, &volume).await?)
                     }
                 };
+                report.is_written |= is_meant_for_data && look == Look::BeforeMirroring;
                 reports.extend((is_meant_for_data && is_news(&report)).then_some((key, report)));
             }
         }
