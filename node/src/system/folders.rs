@@ -146,11 +146,12 @@ impl Folders {
 
     /// Lets the folder stand for `path` in a mirrored image. Fails if it stands for anything else.
     pub(super) fn link_into_image(&self, volume: &str, path: &Path) -> io::Result<()> {
-        if fs::read_link(self.entry(volume)?).is_ok_and(|target| target == path) {
-            return Ok(());
-        }
-        // It needs no sync: each mount makes it again.
-        std::os::unix::fs::symlink(path, self.new_entry(volume)?)
+        let entry = self.new_entry(volume)?;
+        // It needs no sync: each mount makes it again. A start may do so at the same time.
+        std::os::unix::fs::symlink(path, &entry).or_else(|error| {
+            let is_linked = fs::read_link(&entry).is_ok_and(|target| target == path);
+            if is_linked { Ok(()) } else { Err(error) }
+        })
     }
 
     pub(super) fn exchange(&self, volume: &str, other: &str) -> io::Result<()> {
