@@ -262,7 +262,7 @@ test_mirror_reboots() {
                 kill_system 1
                 shut_down_home
                 boot 2
-                wait_until "$BOOT_TIMEOUT_S" report_has 2 '"state":"mounted"' || fail_mirror "the home does not mount without its mirror"
+                expect_writing "without its mirror and a quorum"
                 boot 1
                 ;;
         esac
