@@ -47,7 +47,7 @@ class TablesTest(unittest.TestCase):
 
     def test_files_exist(self) -> None:
         files = [it[0] for it in self.found(r"\b(scripts|tests|simulation)/[\w./-]+")]
-        files += [f"tests/{it[1]}/{it[2]}.py" for it in self.found(r"suite (\w+) (\w+)")]
+        files += [f"tests/{it[1]}/{it[2]}.py" for it in self.found(r"suite ([\w-]+) (\w+)")]
         files += [f"*/*/examples/{it[1]}*" for it in self.found(r"example longshore-\w+ (\w+)")]
         self.assertEqual([file for file in files if not any(ROOT.glob(file))], [])
 
