@@ -3,17 +3,20 @@
 //! `scripts/save-folder` created the archives, and this test expects what that script wrote. The
 //! certificates in them are valid for ten years.
 
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::Duration;
 
 use longshore_client::api::types::{
     AccessTokenView, CopyStateView, EvictionPolicy, FleetHealth, KeyPageView, NamespaceView, OperationState,
     OperationView, RegistryView, RoleView, RunView, ScaleGoal, ScaleView, SessionView, UserView,
 };
-use longshore_tests::binary::workspace;
+use longshore_tests::binary::{longshore, workspace};
 use longshore_tests::fleet::Sandbox;
 use longshore_tests::peer::{Peer, PeerSpec, Start};
+use longshore_tests::tools::{self, Tool};
 use longshore_tests::{eventually, eventually_value, http::Http, machine};
 use serde_json::json;
 
@@ -50,12 +53,15 @@ fn assert_usable(archive: &Path) {
     assert!(unpacked.expect("tar runs").success(), "cannot unpack {}", archive.display());
     let token = std::fs::read_to_string(folder.join("token")).expect("the token is in the archive");
 
+    assert_mirrored_image(&folder, &sandbox.path("links"));
+
     let mut peer = PeerSpec::new(NAME, sandbox.net().host(1), &folder).start(&Start::Run);
     let (has_users, policy) = (folder.join("access-token").exists(), folder.join("policy.toml"));
     let is_rotated = folder.join("rotated").exists();
+    let is_mirrored = mirrored_copy(&folder).is_some();
     let (has_mutes, is_scaled) = (folder.join("traceparent").exists(), folder.join("scaled").exists());
     assert_complete(&peer.http(), is_scaled);
-    assert_rotation(&peer, is_rotated);
+    assert_rotation(&peer, is_rotated, is_mirrored);
     assert_scaling(&peer.http(), is_scaled);
     assert_users(&peer.http(), has_users);
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
@@ -64,6 +70,7 @@ fn assert_usable(archive: &Path) {
     assert_points(&peer, &folder);
     assert_generations(&peer, &folder);
     assert_protection(&peer, &folder);
+    assert_mirror_record(&peer, &folder);
     assert_images(&peer, &folder);
     assert_target(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
@@ -72,7 +79,7 @@ fn assert_usable(archive: &Path) {
     peer.kill9();
     peer.restart();
     assert_complete(&peer.http(), is_scaled);
-    assert_rotation(&peer, is_rotated);
+    assert_rotation(&peer, is_rotated, is_mirrored);
     assert_scaling(&peer.http(), is_scaled);
     assert_users(&peer.http(), has_users);
     assert_policy(&peer, std::fs::read_to_string(&policy).ok());
@@ -81,6 +88,7 @@ fn assert_usable(archive: &Path) {
     assert_points(&peer, &folder);
     assert_generations(&peer, &folder);
     assert_protection(&peer, &folder);
+    assert_mirror_record(&peer, &folder);
     assert_images(&peer, &folder);
     assert_target(&peer, &folder);
     assert_baseline(&peer, &folder.join("validation.json"));
@@ -93,7 +101,9 @@ fn assert_usable(archive: &Path) {
     let mut uses: Vec<u32> =
         peer.http().tokens().expect("the node answers").iter().map(|token| token.uses).collect();
     uses.sort();
-    assert_eq!(uses, if is_rotated { vec![0, 0, 1] } else { vec![0, 1] });
+    let mut expected = if is_rotated { vec![0, 0, 1] } else { vec![0, 1] };
+    expected.extend(is_mirrored.then_some(1));
+    assert_eq!(uses, expected);
 
     // The new node gets its copy only if the listing and all blobs can be read.
     if folder.join("pushed").exists() {
@@ -108,9 +118,10 @@ fn assert_usable(archive: &Path) {
 }
 
 /// Releases before 0.17.0 have only their first keys, and no owners of secrets and namespaces.
-fn assert_rotation(peer: &Peer, is_rotated: bool) {
+fn assert_rotation(peer: &Peer, is_rotated: bool, is_mirrored: bool) {
     let tokens = peer.http().tokens().expect("the node answers");
-    assert_eq!(tokens.len(), 2 + usize::from(is_rotated), "that of `init`, and one for each authority");
+    let expected = 2 + usize::from(is_rotated) + usize::from(is_mirrored);
+    assert_eq!(tokens.len(), expected, "that of `init`, one for each authority, and one for the mirror");
     for (path, text) in [
         ("/v1/rotation", r#""number":1"#),
         ("/v1/secrets", r#""projects":["blog"]"#),
@@ -198,6 +209,51 @@ fn assert_protection(peer: &Peer, folder: &Path) {
         let shown = run(&format!("project inspect {project}"));
         assert!(shown.contains(&format!("team={project}")), "{shown}");
     }
+}
+
+/// The process that serves a copy of a mirrored image. It mounts nothing without an order.
+struct Keeper(Child);
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        // Its server ends with it.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// The folder of the only copy. Releases before 0.30.0 mirror nothing.
+fn mirrored_copy(folder: &Path) -> Option<PathBuf> {
+    let mut copies = std::fs::read_dir(folder.join("mirrors")).ok()?;
+    Some(copies.next().expect("there is a copy").expect("an entry").path())
+}
+
+fn assert_mirrored_image(folder: &Path, links: &Path) {
+    let Some(copy) = mirrored_copy(folder).filter(|_| tools::have(Tool::Root)) else { return };
+    let started = Command::new(longshore()).args(["mirror", "run", "--links"]).args([links, &copy]).spawn();
+    let _keeper = Keeper(started.expect("the keeper starts"));
+
+    let mut server = eventually_value("the server to open the image", TIMEOUT, || {
+        UnixStream::connect(copy.join("control.sock")).map_err(|error| error.to_string())
+    });
+    server.write_all(b"\"look\"\n").expect("the server takes an order");
+    let mut line = String::new();
+    BufReader::new(server).read_line(&mut line).expect("the server answers");
+
+    let answer: serde_json::Value = serde_json::from_str(&line).expect("JSON");
+    let status = &answer["report"]["status"];
+    let found = json!([status["role"], status["contents"], status["doubt"]]);
+    assert_eq!(found, json!(["home", "whole", null]), "{line}");
+}
+
+fn assert_mirror_record(peer: &Peer, folder: &Path) {
+    let Some(copy) = mirrored_copy(folder) else { return };
+    let shown = peer.cli(["project", "mirror", "ledger", "--format", "json"]).run();
+    let mirror: serde_json::Value = serde_json::from_str(shown.ok()).expect("JSON");
+    // The project is down, and its mirror has left the fleet.
+    assert_eq!(mirror["state"], "waiting", "{shown}");
+    assert!(mirror["size_bytes"].is_u64(), "{shown}");
+    assert!(copy.join("image").exists());
 }
 
 fn pushed_image(peer: &Peer) -> Option<serde_json::Value> {
@@ -294,7 +350,8 @@ fn assert_projects(peer: &Peer, file: &Path) {
     let wiki = file.with_file_name("wiki.yaml");
     // The fleet keeps the record of a project that it has handed back.
     let parted = file.with_file_name("parted");
-    let names = [(&*parted, "album\n"), (file, "blog\n"), (&wiki, "wiki\n")];
+    let mirrors = file.with_file_name("mirrors");
+    let names = [(&*parted, "album\n"), (file, "blog\n"), (&mirrors, "ledger\n"), (&wiki, "wiki\n")];
     let names = names.map(|(file, name)| if file.exists() { name } else { "" });
     assert_eq!(peer.cli(["deploy", "ls", "-q"]).run().ok(), names.concat());
     // Since release 0.15.0.
@@ -372,7 +429,7 @@ fn assert_complete(http: &Http, is_scaled: bool) {
     assert_ne!(run.copies[0].state, CopyStateView::Completed);
     let mut operations = http.operations(100).expect("the node answers");
     // See `assert_policy`, `assert_monitoring`, `assert_points` and `assert_protection`.
-    let others = ["ci-1", "traced", "shop", "queue", "wiki", "notes", "diary", "album"];
+    let others = ["ci-1", "traced", "shop", "queue", "wiki", "notes", "diary", "album", "ledger"];
     operations.retain(|operation| !others.contains(&operation.session.as_str()));
     let ended = |kind: &str, state: OperationState| {
         operations.iter().filter(|operation| operation.kind == kind && operation.state == state).count()
