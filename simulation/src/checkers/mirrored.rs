@@ -68,12 +68,15 @@ pub struct Mirrored {
 impl Licence {
     fn allows_failover(&self) -> bool {
         use Command::*;
-        let is_commanded = matches!(
-            self.command,
-            Some(Failover | FailoverWithoutLink | DeleteHome | MountHome)
-                | Some(KillHome | KillLonelyHome | KillHomeDuringCatchUp | KillHomeOfDoubtedMirror)
-        );
-        self.has_max_loss || is_commanded
+        let loses_the_home = |command| {
+            matches!(command, KillHome | KillLonelyHome | KillHomeDuringCatchUp | KillHomeOfDoubtedMirror)
+                || matches!(command, CutOffHome | DeleteHome | MountHome)
+        };
+        let is_failover = |command| {
+            matches!(command, Failover | FailoverToASlowMirror | FailoverWithoutLink | AbandonFailover)
+        };
+        self.has_max_loss
+            || self.command.is_some_and(|command| is_failover(command) || loses_the_home(command))
     }
 }
 
@@ -116,12 +119,15 @@ impl Mirrored {
             return Ok(());
         }
 
-        if self.licence.command == Some(Command::Undo) || ledger.has(found, ledger.last_acknowledged()) {
-            ledger.present = Some(place.clone());
-            ledger.volumes.entry(place.clone()).or_default().has_lost_writes = false;
-        } else if !self.licence.declared_off.contains(&place.host) {
+        let is_undo = self.licence.command == Some(Command::Undo);
+        if !is_undo && self.licence.declared_off.contains(&place.host) {
+            return Ok(());
+        }
+        if !is_undo && !ledger.has(found, ledger.last_acknowledged()) {
             return Err(format!("a container writes to {place}, which was replaced"));
         }
+        ledger.present = Some(place.clone());
+        ledger.volumes.entry(place.clone()).or_default().has_lost_writes = false;
         Ok(())
     }
 

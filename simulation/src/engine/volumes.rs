@@ -148,7 +148,7 @@ impl HostEngine {
         if self.shared.fake.is_down() { Err(connection::interrupted().into()) } else { Ok(()) }
     }
 
-    fn is_named(&self, volume: &str) -> bool {
+    pub(super) fn is_named(&self, volume: &str) -> bool {
         self.shared.fake.volume_users().iter().any(|(_, volumes)| volumes.iter().any(|name| name == volume))
     }
 

@@ -4,7 +4,7 @@ use super::{
     BugClass, InjectionPoint, Mutant, REUSE_REPLICA_ID, noisy, owners, projects, protection, restores,
     rotation,
 };
-use super::{applications, images, ingress, mirror, mirrored, offsite, points, transactions};
+use super::{applications, images, ingress, mirror, mirrored, offsite, points, transactions, validation};
 use crate::disk::DiskMutant;
 use crate::network::NetworkMutant;
 use crate::plan::profile::Profile;
@@ -486,30 +486,9 @@ pub const MUTANTS: &[Mutant] = &[
         exposed_by: "Any step down.",
         profiles: &[Profile::Scaling],
     },
-    Mutant {
-        name: "validate-without-a-lock",
-        description: "a validation begins while another one runs",
-        class: BugClass::WronglyValidated,
-        plant: InjectionPoint::Hook(&["node/api/src/validation/lock.rs"]),
-        exposed_by: "Two clients.",
-        profiles: &[Profile::Validation],
-    },
-    Mutant {
-        name: "lose-an-operation-in-a-crowd",
-        description: "a busy group acknowledges an operation, and does not record it",
-        class: BugClass::WronglyValidated,
-        plant: InjectionPoint::Hook(&["node/model/src/operations/table.rs"]),
-        exposed_by: "The stress phase.",
-        profiles: &[Profile::Validation],
-    },
-    Mutant {
-        name: "work-twice",
-        description: "a node does some work twice within one attempt",
-        class: BugClass::WronglyValidated,
-        plant: InjectionPoint::Hook(&["node/src/containers/operations/attempt.rs"]),
-        exposed_by: "The stress phase.",
-        profiles: &[Profile::Validation],
-    },
+    validation::VALIDATE_WITHOUT_A_LOCK,
+    validation::LOSE_AN_OPERATION_IN_A_CROWD,
+    validation::WORK_TWICE,
     projects::ADMIT_WITHOUT_A_GATE,
     projects::OPEN_BEFORE_IT_LISTENS,
     projects::ROLL_BACK_IN_NAME_ONLY,

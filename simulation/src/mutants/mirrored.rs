@@ -26,7 +26,7 @@ pub(super) const SWITCH_WITHOUT_A_PROMISE: Mutant = Mutant {
     description: "a mirror does not note the names of its volumes before its promotion",
     class: BugClass::DataLeftBehind,
     plant: InjectionPoint::Hook(&["node/src/containers/mirrors/mod.rs"]),
-    exposed_by: "A promotion whose containers are created before the node has read the new record.",
+    exposed_by: "A promotion of a mirror whose slow answers keep its node from reading the new record.",
     profiles: &[Profile::MirroredProjects],
 };
 

@@ -24,6 +24,7 @@ mod protection;
 mod restores;
 mod rotation;
 mod transactions;
+mod validation;
 
 use crate::disk::{DiskMutant, HostDisk};
 use crate::network::{Fabric, NetworkMutant};

@@ -42,6 +42,8 @@ pub enum Command {
     DeleteData,
     /// `project failover` while the home runs.
     Failover,
+    /// The same while the mirror's process takes a second for each answer.
+    FailoverToASlowMirror,
     /// The same just after the home has lost its link to the mirror.
     FailoverWithoutLink,
     /// The same, but the failover fails after it has sealed the mirror.
@@ -54,6 +56,8 @@ pub enum Command {
     KillHomeDuringCatchUp,
     /// Before that, somebody has mounted the mirror by hand.
     KillHomeOfDoubtedMirror,
+    /// The home is cut off, and goes on. The operator believes that it is off.
+    CutOffHome,
     /// Somebody deletes the home's image while the mirror's host is drained. A failover follows.
     DeleteHome,
     /// Somebody mounts the home's image by hand. A failover follows.
@@ -64,6 +68,8 @@ pub enum Command {
     KillKeepers,
     /// One of the hosts that are off returns.
     Return,
+    /// The same, but it is cut off at first.
+    ReturnCutOff,
     /// `node rm` of a host that is off, or else of the mirror's host.
     RemoveNode,
 }

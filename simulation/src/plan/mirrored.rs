@@ -28,7 +28,8 @@ pub struct CopyTrouble {
     /// The pause before it.
     pub after_ms: u64,
     pub lasts_ms: u64,
-    pub host: HostId,
+    /// `None`: it waits until any node changes a copy, and meets that node's host.
+    pub host: Option<HostId>,
     pub kind: TroubleKind,
 }
 
@@ -41,6 +42,11 @@ pub enum TroubleKind {
     NoFuse,
     NoRoom,
     NoLinks,
+    SlowAnswers,
+    KillNode,
+    CutPower,
+    /// The engine forgets the volumes in images that no container has.
+    Prune,
 }
 
 impl MirroredLoad {
@@ -48,7 +54,12 @@ impl MirroredLoad {
         if hosts.iter().any(|host| !host.engine.present) {
             return Err("each host needs an engine");
         }
-        if self.troubles.iter().any(|trouble| !(1..=hosts.len()).contains(&(trouble.host as usize))) {
+        if self
+            .troubles
+            .iter()
+            .filter_map(|it| it.host)
+            .any(|host| !(1..=hosts.len()).contains(&(host as usize)))
+        {
             return Err("a trouble names a host that does not exist");
         }
         Ok(())
@@ -56,7 +67,7 @@ impl MirroredLoad {
 }
 
 /// Commands that belong together. Each begins and ends with the line.
-const SEQUENCES: [&[Command]; 25] = {
+const SEQUENCES: [&[Command]; 28] = {
     use Command::*;
     [
         &[RemoveLine, AddLine],
@@ -70,12 +81,15 @@ const SEQUENCES: [&[Command]; 25] = {
         &[Move],
         &[Move, Undo],
         &[Down],
-        &[Failover, Failover],
+        &[FailoverToASlowMirror, Failover],
         &[Failover, Undo],
         &[FailoverWithoutLink],
         &[AbandonFailover],
         &[KillHome, KillHome, Return],
         &[KillHome, Return, Undo],
+        &[KillHome, ReturnCutOff],
+        &[CutOffHome, Return],
+        &[CutOffHome, Update, KillHome],
         &[KillLonelyHome],
         &[KillLonelyHome, KillHome, Return],
         &[KillHomeDuringCatchUp],
@@ -95,13 +109,26 @@ const ENDINGS: [&[Command]; 6] = {
 fn troubles(plan: &Plan) -> Vec<CopyTrouble> {
     use TroubleKind::*;
     let dice = &mut Dice::new(plan.seed, "mirrored/troubles");
-    let trouble = |_| CopyTrouble {
-        after_ms: dice.within(500..=8_000),
-        lasts_ms: dice.magnitude(500..=8_000),
-        host: dice.within(1..=plan.fleet.hosts.len() as u64) as HostId,
-        kind: dice.pick(&[KillKeepers, KillKeepers, NoFuse, NoRoom, NoLinks, NoLinks]),
+    let trouble = |_| {
+        let host = dice.within(1..=plan.fleet.hosts.len() as u64) as HostId;
+        CopyTrouble {
+            after_ms: dice.magnitude(50..=6_000),
+            lasts_ms: dice.magnitude(300..=12_000),
+            host: dice.percent(30).then_some(host),
+            kind: dice.pick(&[
+                KillKeepers,
+                KillKeepers,
+                NoFuse,
+                NoRoom,
+                NoLinks,
+                SlowAnswers,
+                KillNode,
+                CutPower,
+                Prune,
+            ]),
+        }
     };
-    (0..plan.fault_ms / 8_000).map(trouble).collect()
+    (0..plan.fault_ms / 4_000).map(trouble).collect()
 }
 
 /// Adds the project and its commands. The operator skips those for which the fleet is too small.
@@ -115,8 +142,8 @@ pub(super) fn draw(plan: &mut Plan) {
 
     let has_max_loss = dice.percent(30) && plan.fleet.hosts.len() >= 3;
     // Only without faults must every command succeed.
-    let has_faults = dice.percent(70);
-    if !has_faults {
+    let has_faults = dice.percent(80);
+    if !has_faults || dice.percent(40) {
         plan.faults.clear();
     }
     let troubles = if has_faults { troubles(plan) } else { Vec::new() };

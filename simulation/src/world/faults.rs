@@ -251,7 +251,7 @@ impl World {
 
     /// Kills the process of a host, and cuts the host's power if `power_loss`. Returns whether
     /// there was a process.
-    pub(super) fn kill(self: &Arc<Self>, id: HostId, power_loss: bool) -> bool {
+    pub(crate) fn kill(self: &Arc<Self>, id: HostId, power_loss: bool) -> bool {
         let process = self.host_mut(id, |host| {
             host.wanted = false;
             host.restarts = false;

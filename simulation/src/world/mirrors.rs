@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use super::World;
 use crate::engine::{HostEngine, mirrors};
-use crate::plan::HostId;
+use crate::plan::{HostId, Hosts, Rule, Verdict};
+
+fn cut_of(id: HostId) -> String {
+    format!("cut of h{id}")
+}
 
 impl World {
     /// Gives all hosts the means to mirror, and drives their copies forever.
@@ -28,6 +32,25 @@ impl World {
     pub(crate) fn revive(self: &Arc<Self>, id: HostId) {
         self.host_mut(id, |host| host.is_dead = false);
         self.start(id);
+    }
+
+    /// Drops all traffic of a host until [`Self::reconnect`], or until the faults end.
+    pub(crate) fn cut_off(&self, id: HostId) {
+        let host = Hosts::Only(vec![id]);
+        let others = Hosts::Except(vec![id]);
+        for (from, to) in [(host.clone(), others.clone()), (others, host)] {
+            self.fabric.add_rule(Rule {
+                name: cut_of(id),
+                from,
+                to,
+                chance_ppm: 1_000_000,
+                verdict: Verdict::Drop,
+            });
+        }
+    }
+
+    pub(crate) fn reconnect(&self, id: HostId) {
+        self.fabric.remove_rule(&cut_of(id));
     }
 
     /// The names of the notes that a host's node has of its copies.

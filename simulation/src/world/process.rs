@@ -75,7 +75,7 @@ fn image_timings(load: ImageLoad) -> PointTimings {
 impl World {
     /// Starts the host's node unless it is running. The data folder decides whether it founds,
     /// joins or continues.
-    pub(super) fn start(self: &Arc<Self>, id: HostId) {
+    pub(crate) fn start(self: &Arc<Self>, id: HostId) {
         let Some((process, ports, options, how)) = self.prepare(id) else { return };
         let (context, incarnation) = (Arc::clone(&process.context), process.incarnation);
         self.recorder.see(Seen::Started { host: id, incarnation });

@@ -30,12 +30,16 @@ pub(super) fn needs_calm(command: Command) -> bool {
 
 pub(super) fn needs_mirror(command: Command) -> bool {
     use Command::*;
-    !matches!(command, AddLine | RemoveLine | AddVolume | Update | Backup | Restore | Undo | Move | Return)
+    !matches!(
+        command,
+        AddLine | RemoveLine | AddVolume | Update | Backup | Restore | Undo | Move | Return | ReturnCutOff
+    )
 }
 
 /// The fleet is right to refuse a failover to such a mirror.
 pub(super) fn may_be_refused(command: Command) -> bool {
-    matches!(command, Command::KillHomeDuringCatchUp | Command::KillHomeOfDoubtedMirror)
+    use Command::*;
+    matches!(command, KillHomeDuringCatchUp | KillHomeOfDoubtedMirror | AbandonFailover)
 }
 
 pub(super) fn job(kind: JobKind) -> JobSubmission {
@@ -66,11 +70,14 @@ impl Operator<'_> {
         let members = self.world.host_count() as usize - self.removed.borrow().len();
         match command {
             Restore => self.point.borrow().is_some(),
-            Return => !self.off.borrow().is_empty(),
+            Return | ReturnCutOff => !self.off.borrow().is_empty(),
             // A smaller fleet loses its majority with one host.
-            KillHome | KillLonelyHome | KillHomeDuringCatchUp | KillHomeOfDoubtedMirror | RemoveNode => {
-                members >= 3
-            }
+            KillHome
+            | KillLonelyHome
+            | KillHomeDuringCatchUp
+            | KillHomeOfDoubtedMirror
+            | CutOffHome
+            | RemoveNode => members >= 3,
             _ => members >= 2,
         }
     }
@@ -98,19 +105,21 @@ impl Operator<'_> {
             }
             Command::DeleteData => self.delete_data().await,
             Command::Failover => self.run_job(job(JobKind::Failover)).await,
+            Command::FailoverToASlowMirror => self.fail_over_to_a_slow_mirror().await,
             Command::FailoverWithoutLink => self.fail_over_without_link().await,
             Command::AbandonFailover => self.abandon_failover().await,
             Command::KillHome
             | Command::KillLonelyHome
             | Command::KillHomeDuringCatchUp
             | Command::KillHomeOfDoubtedMirror => self.kill_home(command).await,
+            Command::CutOffHome => self.cut_off_home().await,
             Command::DeleteHome => self.harm_home(Harm::Delete).await,
             Command::MountHome => self.harm_home(Harm::MountByHand).await,
             Command::DeleteMirror => self.harm_mirror(Harm::Delete).await,
             Command::MountMirror => self.harm_mirror(Harm::MountByHand).await,
             Command::KillKeepers => self.home().await.map(|home| self.world.engine(home).kill_keepers()),
-            Command::Return => {
-                self.revive_one();
+            Command::Return | Command::ReturnCutOff => {
+                self.revive_one(command == Command::ReturnCutOff).await;
                 Ok(())
             }
             Command::RemoveNode => self.remove_node().await,

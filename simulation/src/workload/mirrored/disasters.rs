@@ -22,17 +22,26 @@ const CATCH_UP_POLLS_MAX: u32 = 200;
 
 impl Operator<'_> {
     /// Brings back the host that has been off for the longest or the shortest time.
-    pub(super) fn revive_one(&self) {
-        let mut off = self.off.borrow_mut();
-        let at = if self.world.plan.seed.is_multiple_of(2) { 0 } else { off.len() - 1 };
-        self.world.revive(off.remove(at));
+    pub(super) async fn revive_one(&self, is_cut_off_at_first: bool) {
+        let at = if self.world.plan.seed.is_multiple_of(2) { 0 } else { self.off.borrow().len() - 1 };
+        let host = self.off.borrow_mut().remove(at);
+        self.world.revive(host);
+        if is_cut_off_at_first {
+            self.world.cut_off(host);
+            sleep_global(CATCH_UP).await;
+        }
+        self.world.reconnect(host);
     }
 
     pub(super) async fn revive_all(&self) {
-        if !self.off.borrow().is_empty() {
-            self.off.take().into_iter().for_each(|host| self.world.revive(host));
-            sleep_global(CATCH_UP).await;
+        if self.off.borrow().is_empty() {
+            return;
         }
+        for host in self.off.take() {
+            self.world.revive(host);
+            self.world.reconnect(host);
+        }
+        sleep_global(CATCH_UP).await;
     }
 
     /// Makes sure that the fleet has a majority without one more host.
@@ -74,6 +83,14 @@ impl Operator<'_> {
         self.fail_over_from(home.host).await
     }
 
+    pub(super) async fn cut_off_home(&self) -> Outcome {
+        self.make_room_for_a_loss().await?;
+        let host = until(async || self.mirrored_pair().await).await?.0.host;
+        self.world.cut_off(host);
+        self.off.borrow_mut().push(host);
+        self.fail_over_from(host).await
+    }
+
     async fn fail_over_from(&self, dead: HostId) -> Outcome {
         self.tell(MirroredEvent::DeclaredOff(dead));
         let failover = JobSubmission { confirmed_off: true, ..job(JobKind::Failover) };
@@ -87,6 +104,14 @@ impl Operator<'_> {
         .await
     }
 
+    pub(super) async fn fail_over_to_a_slow_mirror(&self) -> Outcome {
+        let engine = self.world.engine(self.mirrored_pair().await?.1.host);
+        engine.set_lack(Some(Lack::Speed));
+        let outcome = self.run_job(job(JobKind::Failover)).await;
+        engine.set_lack(None);
+        outcome
+    }
+
     /// The record may still call the mirror in sync when the job begins.
     pub(super) async fn fail_over_without_link(&self) -> Outcome {
         let engine = self.world.engine(self.home().await?);
@@ -97,12 +122,13 @@ impl Operator<'_> {
         outcome
     }
 
+    /// It succeeds only if a backup is newer than the mirror.
     pub(super) async fn abandon_failover(&self) -> Outcome {
         let engine = self.world.engine(self.mirrored_pair().await?.1.host);
         engine.set_lack(Some(Lack::AnswerToASeal));
         let outcome = self.fail_over_without_link().await;
         engine.set_lack(None);
-        require(outcome.is_err(), "the failover has succeeded without a seal")
+        outcome
     }
 
     /// A home that was mounted would replace a mirror whose host is drained.

@@ -15,7 +15,7 @@ use longshore_api::types::*;
 
 use super::restores::{Outcome, require, until};
 use crate::engine::HostEngine;
-use crate::engine::mirrors::Lack;
+use crate::engine::mirrors::{self, Lack};
 use crate::observation::Seen;
 use crate::observation::mirrored::{Command, MirroredEvent, Place};
 use crate::plan::HostId;
@@ -45,7 +45,7 @@ struct Operator<'a> {
     file: Cell<File>,
     /// The id of the last backup.
     point: RefCell<Option<String>>,
-    /// The hosts that the operator has turned off, and those that have left the fleet.
+    /// The hosts that the operator has turned off or cut off, and those that have left the fleet.
     off: RefCell<Vec<HostId>>,
     removed: RefCell<BTreeSet<HostId>>,
     /// The last failed move that the operator has answered with a deploy.
@@ -118,19 +118,28 @@ impl Operator<'_> {
     async fn suffer_troubles(&self) {
         for trouble in &self.load.troubles {
             sleep_global(Duration::from_millis(trouble.after_ms)).await;
+            let host = match trouble.host {
+                Some(host) => host,
+                None => mirrors::until_a_change().await,
+            };
             self.world.recorder.count("faults", "trouble_of_copies");
-            let engine = self.world.engine(trouble.host);
-            if matches!(trouble.kind, TroubleKind::KillKeepers | TroubleKind::NoFuse) {
-                engine.kill_keepers();
+            let engine = self.world.engine(host);
+            match trouble.kind {
+                TroubleKind::KillKeepers => engine.kill_keepers(),
+                TroubleKind::NoFuse => {
+                    engine.kill_keepers();
+                    engine.set_lack(Some(Lack::Fuse));
+                }
+                TroubleKind::NoRoom => engine.set_lack(Some(Lack::Room)),
+                TroubleKind::NoLinks => engine.set_lack(Some(Lack::Links)),
+                TroubleKind::SlowAnswers => engine.set_lack(Some(Lack::Speed)),
+                TroubleKind::KillNode => _ = self.world.kill(host, false),
+                TroubleKind::CutPower => _ = self.world.kill(host, true),
+                TroubleKind::Prune => engine.prune_binds(),
             }
-            engine.set_lack(match trouble.kind {
-                TroubleKind::KillKeepers => continue,
-                TroubleKind::NoFuse => Some(Lack::Fuse),
-                TroubleKind::NoRoom => Some(Lack::Room),
-                TroubleKind::NoLinks => Some(Lack::Links),
-            });
             sleep_global(Duration::from_millis(trouble.lasts_ms)).await;
             engine.set_lack(None);
+            self.world.start(host);
         }
         std::future::pending().await
     }
@@ -224,7 +233,8 @@ impl Operator<'_> {
     }
 
     fn client(&self) -> Outcome<Client> {
-        Ok((1..=self.world.host_count()).find_map(|host| self.world.client(host)).ok_or("no node runs")?)
+        let mut hosts = (1..=self.world.host_count()).filter(|host| !self.off.borrow().contains(host));
+        Ok(hosts.find_map(|host| self.world.client(host)).ok_or("no node runs")?)
     }
 
     fn tell(&self, event: MirroredEvent) {
