@@ -243,6 +243,8 @@ impl RunAttempt<'_> {
             self.hosting.confine_folders(setup).await?;
         }
         self.hosting.use_recorded_image(&mut new.spec).await?;
+        // `docker volume prune` may have removed the names of mirrored volumes during the wait.
+        self.hosting.copies.provide(&new.spec.named_volumes()).await?;
         self.hosting.set_up(&mut new.spec, setup).await?;
         self.own_volumes(&new.spec).await;
         let handed = self.hosting.hand_volumes(new, setup).await?;

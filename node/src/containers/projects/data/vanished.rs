@@ -303,8 +303,22 @@ impl Hosting {
         Ok(())
     }
 
+    /// A volume in an image may have no note yet, and the engine may have put an empty one in its
+    /// place since the container was planned.
+    async fn provide_mirrored_volumes(&self, container: &Container) -> Result<(), EngineError> {
+        self.copies.load().await;
+        if self.copies.notes().is_empty() {
+            return Ok(());
+        }
+        let users = self.data_host().mount_users().await?;
+        let mounts = users.iter().filter(|user| user.id == container.id).flat_map(|user| &user.mounts);
+        let sources: Vec<&str> = mounts.map(|mount| mount.source.as_str()).collect();
+        self.copies.provide(&sources).await
+    }
+
     /// Fails if an existing container would start without its data, or beside another writer.
     pub(crate) async fn check_start(&self, container: &Container) -> Result<(), EngineError> {
+        self.provide_mirrored_volumes(container).await?;
         let noted = self.noted_volumes(container).await;
         if noted.is_empty() {
             return Ok(());
