@@ -48,7 +48,6 @@ CUTS = (home_fails_over, only_mirror_returns, mirror_returns, both_return, home_
 
 def check_acknowledged_writes_survive(hosts):
     project = Project(hosts, "shop", "postgres", "mariadb", "sqlite")
-    # Each failover leaves an image on the old home.
     project.start(on=1)
     for count, cut in enumerate(itertools.islice(itertools.cycle(CUTS), hosts.cuts), 1):
         home, mirror = project.home(), project.mirror()

@@ -29,7 +29,7 @@ def check_home_loses_power_and_the_mirror_has_every_row(hosts):
         hosts.lose(shop.home())
         shop.fail_over()
     same(shop.running_on(), {mirror})
-    return f"`project failover` took {shop.failover_s:.1f} s, with the pull; {len(shop.writes())} writes are kept"
+    return f"`project failover` took {shop.failover_s:.1f} s; {len(shop.writes())} writes are kept"
 
 
 def check_old_home_returns_without_writes_of_its_own(hosts):

@@ -5,7 +5,7 @@ import signal
 import time
 
 from checks import eventually, same, says
-from compose_project import Project
+from compose_project import Project, project_on
 from exec_clients import Client, Uploads
 from hosts import terminate
 
@@ -73,6 +73,13 @@ def check_volume_is_added(hosts):
         shop.until_mirrored()
     require_data_in_the_image(hosts, shop)
     same(len(hosts.mounts_of_images()), 1)
+
+
+def check_folder_does_not_leave_the_image_for_its_old_place(hosts):
+    shop = mirrored_shop(hosts)
+    containers = shop.containers()
+    says(shop.type("up --in-place", on=shop.home(), code=1), "mirror")
+    same(shop.containers(), containers)
 
 
 def check_image_is_updated(hosts):
@@ -238,7 +245,49 @@ def check_down_with_volumes_deletes_all_copies(hosts):
     same([hosts.docker(number, "volume", "ls", "--quiet") for number in hosts.numbers], [""] * len(hosts.numbers))
 
 
-def check_data_returns_to_compose(hosts):
+def check_deployer_without_access_to_hosts_can_mirror(hosts):
+    token = hosts.files / "token"
+    hosts.type("access user add ci --role deployer --project wiki")
+    hosts.type(f"access token create ci --out {token}")
+    with project_on(hosts, "wiki") as wiki:
+
+        def type_as_deployer(line):
+            return hosts.run("env", f"LONGSHORE_TOKEN_FILE={token}", *wiki.command(line)).stdout
+
+        wiki.services["app"]["volumes"] = ["uploads:/uploads", "/thumbnails"]
+        wiki.write_file()
+        type_as_deployer("up")
+        wiki.write_some()
+        wiki.until_mirrored()
+        wiki.services["app"]["environment"] = {"VERSION": "2"}
+        wiki.write_file()
+        with wiki.losing_nothing():
+            type_as_deployer("up")
+        same(type_as_deployer("exec app cat /version"), "1\n")
+        require_data_in_the_image(hosts, wiki)
+
+
+def return_to_compose(hosts, project):
+    says(project.type("hand-back --yes", on=1), "docker compose up -d")
+    project.type("down --volumes --yes", on=1)
+    eventually(lambda: not any(map(hosts.copies_on, hosts.numbers)))
+    compose = ["env", f"DOCKER_HOST={hosts.engines[0]}", os.environ["LONGSHORE_TEST_COMPOSE"]]
+    hosts.run(*compose, "up", "--detach", cwd=project.folder)
+    project.require_all_writes()
+    hosts.run(*compose, "down", "--volumes", cwd=project.folder)
+
+
+def check_data_returns_to_compose_after_down_and_a_prune(hosts):
+    diary = Project(hosts, "diary")
+    diary.services["app"]["volumes"].append("pages:/pages")
+    diary.clients.append(Client(diary, "pages", Uploads("app", "/pages")))
+    diary.start(on=1)
+    diary.type("down")
+    hosts.docker(1, "volume", "prune", "--all", "--force")
+    return_to_compose(hosts, diary)
+
+
+def check_data_returns_to_compose_after_a_failover(hosts):
     blog = Project(hosts, "blog", "postgres")
     blog.start(on=1)
     with blog.losing_nothing():
@@ -246,11 +295,4 @@ def check_data_returns_to_compose(hosts):
         blog.fail_over()
     hosts.heal()
     blog.until_mirrored()
-
-    says(blog.type("hand-back --yes", on=1), "docker compose up -d")
-    blog.type("down --volumes --yes", on=1)
-    eventually(lambda: not any(map(hosts.copies_on, hosts.numbers)))
-    compose = ["env", f"DOCKER_HOST={hosts.engines[0]}", os.environ["LONGSHORE_TEST_COMPOSE"]]
-    hosts.run(*compose, "up", "--detach", cwd=blog.folder)
-    blog.require_all_writes()
-    hosts.run(*compose, "down", "--volumes", cwd=blog.folder)
+    return_to_compose(hosts, blog)

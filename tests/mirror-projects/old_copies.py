@@ -4,7 +4,7 @@ import time
 
 from checks import eventually, same, says
 from compose_project import commands_in, project_on
-from faults import cut_off, stalled
+from faults import cut_off, stalled, stopped_engine
 
 HOSTS = 3
 WAIT = "10s"
@@ -171,3 +171,20 @@ def check_automatic_failover_names_the_loss_of_a_mirror_that_is_behind(hosts):
         same([entry["node"] for entry in project.set_aside()], ["p1"])
         hosts.heal()
         require_set_aside(hosts, project, 1, alone)
+
+
+def check_last_point_of_a_home_without_docker_has_the_data(hosts):
+    with project_on(hosts, "engineless") as project:
+        project.settings["failover"] = {"max_loss": "20m", "wait": WAIT}
+        project.start(on=1)
+        before = project.view("backup")["id"]
+        eventually(lambda: project.view("project inspect")["failover"]["guarded"])
+        with project.writing(), stopped_engine(hosts, 1):
+            eventually(lambda: project.running_on() - {1})
+            project.until_written()
+        project.require_all_writes()
+
+        last = hosts.until_idle("engineless")["newest"]["id"]
+        assert last != before
+        project.type(f"restore {last} --yes")
+        same([write for write in project.lost() if write.host == 1], [])

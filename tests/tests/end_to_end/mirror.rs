@@ -1,5 +1,5 @@
 //! The processes of a mirrored image on this machine's kernel: the checks of `tests/mirror`, and of
-//! the disks that judge them.
+//! the disks that judge them. `tests/mirror-projects` has those of whole projects.
 
 use longshore_tests::suites::run_suite;
 use longshore_tests::tools::{Tool, have};
@@ -29,5 +29,12 @@ fn copies_reach_each_other_through_proxies() {
 fn damaged_copies_are_named_and_not_promoted() {
     if have(Tool::Root) {
         run_suite("mirror", &["bad_input"]);
+    }
+}
+
+#[test]
+fn postgres_loses_its_host_and_keeps_every_committed_row() {
+    if have(Tool::Docker) && have(Tool::ModernEngine) && have(Tool::AppImages) {
+        run_suite("mirror-projects", &["failover", "--hosts=2", "after_up", "home_loses"]);
     }
 }
