@@ -40,7 +40,7 @@ pub(crate) struct MirrorFacts {
     pub(crate) is_whole: bool,
     /// Of the conversion that is under way.
     pub(crate) conversion: Option<JobProgress>,
-    /// Why the last conversion has failed, if one is still needed.
+    /// If a conversion is needed: why the last one has failed, or why none can begin.
     pub(crate) failure: Option<String>,
     /// For how long `in_sync` has been as it is. Without an image: the session's settings.
     pub(crate) unchanged_ms: u64,
@@ -57,8 +57,12 @@ impl MirrorFacts {
     pub(super) fn of(session: &Session, runs: &[&Kept], point: Option<&Point>, now: LogTime) -> Self {
         let is_wanted = session.mirror_setting().is_some();
         let needs_conversion = session.needs_conversion(runs);
-        let image = session.present_image(runs).filter(|_| is_wanted || needs_conversion);
-        let failure = session.mirroring.failed_conversion.as_ref().filter(|_| needs_conversion);
+        let image = super::Points::mirrored_image(session, runs);
+        let failure = if common_home(runs).is_some() {
+            session.mirroring.failed_conversion.as_ref().map(|failed| failed.error.clone())
+        } else {
+            Some(SessionError::Scattered.to_string())
+        };
         Self {
             session: session.name.clone(),
             is_wanted,
@@ -66,7 +70,7 @@ impl MirrorFacts {
             image: image.map(|image| MirroredImage { volumes: [].into(), ..image.clone() }),
             is_whole: session.whole_image(runs).is_some(),
             conversion: session.job.as_ref().filter(|job| *job.is_conversion).map(|job| job.progress.clone()),
-            failure: failure.map(|failure| failure.error.clone()),
+            failure: failure.filter(|_| needs_conversion),
             unchanged_ms: now.0.saturating_sub(image.map_or(session.changed, |image| image.since).0),
             point: point.map(|point| (point.id, point.unix_ms)),
         }
@@ -250,9 +254,12 @@ impl Situation {
 
     /// A trouble without a known cause, which may only be the beginning of a new link.
     fn unconnected(&self, why: impl Into<String>) -> Verdict {
-        let is_pending = self.is_in_sync() || self.facts.unchanged_ms < CONNECTS_WITHIN_MS;
-        let hint = "the fleet keeps trying; `longshore doctor` checks the hosts and their links";
-        Verdict { is_pending, ..self.not_mirrored(why).hint(hint) }
+        let verdict = self.not_mirrored(why);
+        if self.is_in_sync() || self.facts.unchanged_ms < CONNECTS_WITHIN_MS {
+            let hint = format!("the fleet is connecting the copies; see `{}`", self.command("mirror"));
+            return verdict.hint(hint).pending();
+        }
+        verdict.hint("the fleet keeps trying; `longshore doctor` checks the hosts and their links")
     }
 
     /// The state of a whole image whose home responds.

@@ -93,6 +93,9 @@ fn formats_of_points_match_the_records() {
         ("gaps", Call::Gaps { groups: vec![GroupId(8)] }),
         ("copies", Call::Copies { groups: vec![GroupId(8)] }),
         ("check", Call::Check(longshore_volumes::PackInfo { digest: [9; 32], bytes: 10 })),
+        ("mirror", Call::Mirror(super::mirror::MirrorCall::Room)),
+        ("mirror-facts", Call::MirrorFacts { groups: vec![GroupId(526)] }),
+        ("mirror-round-trip", Call::RoundTrip(NodeId(527))),
     ];
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     records.check_standard(vec![
@@ -117,17 +120,15 @@ fn formats_of_points_match_the_records() {
 /// Since release 0.30.0.
 fn check_mirrors(records: &mut Records) {
     use super::mirror::{CopyProgress, CopyView, MirrorAction, MirrorCall, MirrorRoom};
-    let act = |action| Call::Mirror(MirrorCall::Act { session: payload().session, action });
     let calls = each![
-        ("mirror-look", Call::Mirror(MirrorCall::Look(longshore_mirror::CopyId(520)))),
-        ("mirror-room", Call::Mirror(MirrorCall::Room)),
-        ("mirror-try-mount", Call::Mirror(MirrorCall::TryMount)),
-        ("mirror-trust", act(MirrorAction::Trust)),
-        ("mirror-renew", act(MirrorAction::Renew)),
-        ("mirror-check", act(MirrorAction::Check)),
-        ("mirror-facts", Call::MirrorFacts { groups: vec![longshore_core::GroupId(526)] }),
-        ("mirror-round-trip", Call::RoundTrip(longshore_core::NodeId(527))),
+        ("mirror-look", MirrorCall::Look(longshore_mirror::CopyId(520))),
+        ("mirror-room", MirrorCall::Room),
+        ("mirror-try-mount", MirrorCall::TryMount),
+        ("mirror-trust", MirrorCall::Act { session: payload().session, action: MirrorAction::Trust }),
+        ("mirror-renew", MirrorCall::Act { session: payload().session, action: MirrorAction::Renew }),
+        ("mirror-check", MirrorCall::Act { session: payload().session, action: MirrorAction::Check }),
     ];
+    let calls = Vec::from_iter(calls.into_iter().map(|(name, call)| (name, Call::Mirror(call))));
     records.check(calls, |call| wire::encode(call).to_vec(), wire::decode::<Call>);
     let view = CopyView {
         is_served: true,
@@ -151,7 +152,7 @@ fn check_mirrors(records: &mut Records) {
     let facts = super::MirrorFacts {
         session: payload().session,
         is_wanted: true,
-        home: Some(longshore_core::NodeId(528)),
+        home: Some(NodeId(528)),
         image: None,
         is_whole: false,
         conversion: Some(Default::default()),

@@ -19,7 +19,7 @@ pub(super) async fn status(cli: &mut CliContext<'_>, args: FormatArgs) -> Result
     let (status, mirrors) = futures_util::future::join(cli.client.status(), cli.client.list_mirrors()).await;
     let mut status = status?;
     // Nodes before release 0.30.0 have no mirrors, and no route for them.
-    let mirrors = if_found(mirrors)?.unwrap_or_default();
+    let mut mirrors = if_found(mirrors)?.unwrap_or_default();
     let has_failed =
         status.unprotected.iter().any(|gap| gap.is_failure) || mirrors.iter().any(mirror_view::is_failing);
     let incident = if status.warnings.is_empty() { None } else { incident::find(cli, args.format).await };
@@ -27,6 +27,11 @@ pub(super) async fn status(cli: &mut CliContext<'_>, args: FormatArgs) -> Result
     if let Some(incident) = incident {
         text = incident::render(&incident);
         status.unprotected.retain(|gap| incident.projects.iter().all(|project| project.name != gap.session));
+        // The incident's command also knows what else the project would lack.
+        let is_listed = |name: &str| incident.projects.iter().any(|project| project.name == name);
+        for mirror in mirrors.iter_mut().filter(|mirror| is_listed(&mirror.session)) {
+            mirror.hint = None;
+        }
         status.warnings = incident.other_warnings;
     }
     cli.show(args.format, &Report { status: &status, mirrors: &mirrors }, |_, _| {

@@ -23,7 +23,10 @@ fn conversions(SessionInfo { session, .. }: &SessionInfo) -> Vec<String> {
 impl NodeApi {
     pub(super) async fn mirror_views(&self) -> Vec<MirrorView> {
         let points = &self.work.points;
-        points.live_mirrors(points.all_mirror_facts().await).await
+        let mut all = points.all_mirror_facts().await;
+        // The setting outlives `down`.
+        all.retain(|facts| facts.home.is_some());
+        points.live_mirrors(all).await
     }
 
     pub(super) async fn mirror_view(&self, name: &SessionId) -> Result<MirrorView, ApiError> {

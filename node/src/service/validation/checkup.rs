@@ -157,7 +157,8 @@ impl NodeApi {
         let hosts = Vec::from_iter(fleet.iter().filter(|host| host.capacity.is_some()).map(|host| host.node));
         self.permit_nodes(Permission::Nodes, None, hosts.clone()).await?;
         self.require_format(longshore_core::FormatLevel::V0_30).await?;
-        let is_needed = points.all_mirror_facts().await.iter().any(|facts| facts.is_wanted);
+        let mirrors = points.all_mirror_facts().await;
+        let is_needed = mirrors.iter().any(|facts| facts.is_wanted && facts.home.is_some());
         let severity = if is_needed { Severity::Error } else { Severity::Warning };
 
         let nodes = hosts.len() as u32;

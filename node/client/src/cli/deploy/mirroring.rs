@@ -1,5 +1,5 @@
-//! What `up` does about the mirror of its project: it follows the conversion and the first catch-up,
-//! and says how they have ended.
+//! What `up` does about the mirror of its project: it follows the conversion and the first
+//! catch-up, and says how they have ended.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use crate::cli::error::{CliError, Exit};
 use crate::cli::mirror_view;
 use crate::cli::output::one_line;
 use crate::cli::project_lookup::{if_found, is_not_found};
+use crate::cli::project_view;
 use crate::cli::terminal::Terminal;
 
 const POLL: Duration = Duration::from_millis(250);
@@ -30,15 +31,16 @@ pub(super) enum Until {
     Mirrored,
 }
 
+fn is_converted(view: &MirrorView) -> bool {
+    !matches!(view.state, MirrorState::Waiting | MirrorState::Converting | MirrorState::ConversionFailed)
+}
+
 /// Whether a project has yet to get its mirrored image. Fails if the node knows no mirrors.
 pub(super) async fn is_first(client: &Client, name: &str) -> Result<bool, CliError> {
     let all = if_found(client.list_mirrors().await)?.ok_or_else(|| {
         CliError::new(Exit::Failed, "`mirror` in the `x-longshore` of this file needs release 0.30.0")
             .hint("upgrade the fleet; `longshore node ls` shows its versions")
     })?;
-    let is_converted = |view: &MirrorView| {
-        !matches!(view.state, MirrorState::Waiting | MirrorState::Converting | MirrorState::ConversionFailed)
-    };
     Ok(!all.iter().any(|view| view.session == name && is_converted(view)))
 }
 
@@ -47,6 +49,7 @@ pub(super) async fn is_first(client: &Client, name: &str) -> Result<bool, CliErr
 struct Progress {
     shown: Option<(MirrorState, Instant)>,
     is_line_open: bool,
+    has_seen_a_conversion: bool,
 }
 
 impl Progress {
@@ -100,6 +103,7 @@ async fn watch(
         };
 
         let is_copying = matches!(view.state, MirrorState::Converting | MirrorState::CatchingUp);
+        progress.has_seen_a_conversion |= view.state == MirrorState::Converting;
         if is_copying {
             last_work = Instant::now();
         }
@@ -130,7 +134,20 @@ pub(super) async fn follow(cli: &mut CliContext<'_>, name: &str, until: Until) -
     if progress.is_line_open {
         cli.terminal.report("\r\x1b[K");
     }
-    if progress.shown.is_some() && matches!(outcome, Outcome::Off) {
+    let is_converted = match &outcome {
+        Outcome::Off => true,
+        Outcome::Seen(view) => is_converted(view),
+        Outcome::Unknown(_) | Outcome::Interrupted => false,
+    };
+    // The table of services has named the places from before the conversion.
+    if progress.has_seen_a_conversion
+        && is_converted
+        && let Ok(mut project) = cli.client.inspect_project(name).await
+    {
+        project.services.clear();
+        cli.terminal.report(&project_view::whereabouts(&project));
+    }
+    if progress.has_seen_a_conversion && matches!(outcome, Outcome::Off) {
         cli.terminal.report(&format!("mirror: the data of {name} is back in plain volumes\n"));
     }
     if progress.shown.is_some() && matches!(outcome, Outcome::Interrupted) {
@@ -159,4 +176,34 @@ pub(super) fn last_lines(view: &MirrorView) -> String {
     }
     lines.push(last);
     lines.iter().map(|line| one_line(line) + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_line_is_the_state_of_the_mirror() {
+        let mut view = MirrorView::default();
+        view.session = "shop".to_owned();
+        view.state = MirrorState::Mirrored;
+        view.summary = "mirrored on birch".to_owned();
+        view.round_trip_us = Some(300);
+        assert_eq!(
+            last_lines(&view),
+            "shop: mirrored on birch (experimental); the round trip takes 0.3 ms\n"
+        );
+
+        view.round_trip_us = Some(80_000);
+        assert_eq!(
+            last_lines(&view),
+            "warning: the round trip to the mirror takes 80 ms, which allows about 12 commits a second per \
+             connection\nshop: mirrored on birch (experimental)\n"
+        );
+
+        view.state = MirrorState::NotMirrored;
+        view.summary = "not mirrored: birch is silent".to_owned();
+        view.hint = Some("bring birch back".to_owned());
+        assert_eq!(last_lines(&view), "warning: shop: not mirrored: birch is silent; bring birch back\n");
+    }
 }
