@@ -60,7 +60,7 @@ impl Points {
 
         let point = session.point_on(|node| self.responds(node))?;
         // With an image, a plain failover takes the mirror, or nothing.
-        let has_image = session.present_image(runs).is_some();
+        let has_image = Self::mirrored_image(session, runs).is_some();
         // The command names the point only if a plain failover would take another one.
         Some(match self.usual_point(session) {
             _ if self.router.lacks_quorum_for(name) => WayBack::Recovery,

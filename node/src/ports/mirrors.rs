@@ -1,7 +1,10 @@
 //! The port to the copies of mirrored images on a host, and to the processes that serve them.
 
+use std::sync::Arc;
+
 pub use longshore_mirror::{Contents, CopyId, Doubt, Progress, Record, Role, Status, Trouble};
 pub use longshore_mirror_server::{Answer, GROUP_BYTES, Mount, Order, Report};
+use longshore_volumes::VolumeFiles;
 
 use crate::docker::{BoxFuture, EngineError};
 
@@ -49,6 +52,9 @@ pub trait MirrorHost: Send + Sync + 'static {
     /// Lets a volume, or a project's folder, stand for a folder in the mounted image. That must
     /// exist, unless it `is_new`. Fails if the name stands for anything else.
     fn attach<'a>(&'a self, volume: ImageVolume<'a>, is_new: bool) -> CopyResult<'a, ()>;
+
+    /// The files of a volume in the mounted image. It needs no engine.
+    fn open<'a>(&'a self, volume: ImageVolume<'a>) -> CopyResult<'a, Arc<dyn VolumeFiles>>;
 
     /// Returns when all that was written to the mounted image is synced.
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()>;

@@ -17,11 +17,8 @@ use longshore_volumes::{RealVolume, SINGLE_FILE, SingleFile, VolumeFiles};
 use rustix::fs::{CWD, RenameFlags};
 
 use super::host_paths;
-use super::project_files::make_private;
+use super::project_files::{IMAGES_FOLDER, make_private};
 use crate::ports::{FolderState, Located};
-
-/// The folder with the copies of mirrored images, in the data folder.
-pub(super) const IMAGES_FOLDER: &str = "mirrors";
 
 /// Treats the folders of projects on this host as volumes.
 #[derive(Debug, Clone)]

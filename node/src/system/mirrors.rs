@@ -5,14 +5,17 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use longshore_core::{Instant, Runtime};
 use longshore_mirror_server as server;
 use longshore_model::container::{MIRROR_LABEL, SESSION_LABEL, VolumeSpec, volume_folder};
+use longshore_volumes::{RealVolume, VolumeFiles};
 use tokio::process::Command;
 
-use super::folders::{Folders, IMAGES_FOLDER};
+use super::folders::Folders;
+use super::project_files::IMAGES_FOLDER;
 use crate::docker::BollardEngine;
 use crate::ports::mirrors::*;
 use crate::ports::proxy;
@@ -260,6 +263,11 @@ impl MirrorHost for LocalMirrors {
             let name = volume.name.to_owned();
             blocking(move || folders.link_into_image(&name, &path)).await
         })
+    }
+
+    fn open<'a>(&'a self, volume: ImageVolume<'a>) -> CopyResult<'a, Arc<dyn VolumeFiles>> {
+        let path = self.folder(volume.copy).join(server::MOUNT_POINT).join(volume.folder);
+        Box::pin(blocking(move || Ok(Arc::new(RealVolume::open(&path)?) as _)))
     }
 
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()> {

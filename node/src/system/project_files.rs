@@ -13,6 +13,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use longshore_core::Runtime;
+use longshore_mirror_server::MOUNT_POINT;
 use longshore_storage::BlobReader;
 
 use crate::docker::Confinement;
@@ -22,6 +23,8 @@ use crate::ports::{InUse, Place, Sequential};
 /// mounts it without swap. Every host has the second. But any user can take a name there, and
 /// logind deletes the files of a user who logs out (`RemoveIPC`).
 const MEMORY: [&str; 2] = ["/run/longshore-secrets", "/dev/shm"];
+/// The folder with the copies of mirrored images, in the data folder.
+pub(super) const IMAGES_FOLDER: &str = "mirrors";
 /// Setuid and setgid. Data keeps them, since its container can set them anyway.
 const SET_ID: u32 = 0o6000;
 /// The type of tmpfs in statfs(2).
@@ -175,9 +178,11 @@ impl ProjectFiles {
         name.starts_with(self.prefix.as_bytes()) && self.memory.iter().any(|it| folder.parent() == Some(it))
     }
 
-    /// The rest of a path in the folder of a project, on disk or in memory.
+    /// The rest of a path in the folder of a project: on disk, in a mirrored image, or in memory.
     pub(super) fn within<'a>(&self, path: &'a Path, project: &str) -> Option<&'a Path> {
-        let root = path.ancestors().find(|it| *it == self.disk || self.is_own_name(it))?;
+        let images = self.disk.with_file_name(IMAGES_FOLDER);
+        let is_an_image = |it: &Path| it.ends_with(MOUNT_POINT) && it.ancestors().nth(2) == Some(&images);
+        let root = path.ancestors().find(|it| *it == self.disk || is_an_image(it) || self.is_own_name(it))?;
         path.strip_prefix(root.join(project)).ok().filter(|_| !project.is_empty())
     }
 

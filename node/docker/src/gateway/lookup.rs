@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bollard::models::{ContainerInspectResponse, ExecInspectResponse, Ipam, Volume};
-use longshore_model::container::SESSION_LABEL;
+use longshore_model::container::{MIRROR_LABEL, SESSION_LABEL};
 use longshore_model::container::{Owner, Resource};
 use longshore_model::control::EngineImage;
 use longshore_model::image::ImageReference;
@@ -71,6 +71,10 @@ pub struct FoundVolume {
 impl FoundVolume {
     /// See [`check_volume`].
     pub fn check(&self, host_paths: HostPaths<'_>) -> Result<Option<String>, Refusal> {
+        // Only the node can set this label, and its bind mount shows only the volume's own files.
+        if self.details.labels.contains_key(MIRROR_LABEL) {
+            return Ok(None);
+        }
         check_volume(&self.details, host_paths)
     }
 }

@@ -116,6 +116,7 @@ fn check_backups(records: &mut Records) {
             pause_ms: 1028,
             retention: RETENTION,
             origins: Default::default(),
+            mirror: Default::default(),
             offsite,
             drill_ms: None,
             is_warm: true,

@@ -72,6 +72,7 @@ fn session() -> Session {
         id: JOB,
         task: Task::Move,
         is_bounded: false.into(),
+        is_conversion: false.into(),
         step: Step::Fill,
         began: LogTime(423),
         runs: vec![JOB],
@@ -112,6 +113,7 @@ fn session() -> Session {
         backup: Default::default(),
         generations: Default::default(),
         set_aside: Default::default(),
+        mirroring: Default::default(),
         last_attempt: Some(PointAttempt { began: LogTime(437), error: Some("full".into()) }),
         job: Some(job),
         ended: vec![EndedJob {
@@ -168,6 +170,7 @@ fn check_commands(records: &mut Records) {
         ("forget", SessionChange::Forget { node: NODE, volume: "data".into() }),
         ("failover-change", SessionChange::Failover(FailoverChange::SetWait { wait_ms: 501 })),
         ("follow-default", SessionChange::FollowDefault { is_on: true }),
+        ("mirror", SessionChange::Mirror(MirrorChange::Forget(ImageCopyId(479)))),
         ("declare-nothing", SessionChange::Declare(Box::default())),
     ]);
     records.check_standard(each![
@@ -181,6 +184,11 @@ fn check_commands(records: &mut Records) {
         ("switch", Report::Switch(vec![run()])),
         ("switch-back", Report::SwitchBack { error: Some("ill".into()) }),
         ("gave-up", Report::GaveUp { error: "busy".into(), draft: Box::new(point()) }),
+        (
+            "stage-in-image",
+            Report::StageInImage { volumes: vec!["data".into()], copy: ImageCopyId(478), size_bytes: 487 }
+        ),
+        ("promote", Report::Promote { runs: vec![run()], seal: Seal { version: 498, whole_until_ms: 499 } }),
         ("take-warm", Report::TakeWarm(PointId(JOB))),
         ("failed", Report::Failed { error: "why".into(), may_pass: true }),
     ]);
@@ -326,13 +334,6 @@ fn check_mirrors(records: &mut Records) {
         MirrorChange::Forget(image),
     ];
     records.check_standard(vec![("mirror-changes", changes.map(SessionChange::Mirror))]);
-    records.check_standard(each![
-        (
-            "stage-in-image",
-            Report::StageInImage { volumes: vec!["data".into()], copy: image, size_bytes: 487 }
-        ),
-        ("promote", Report::Promote { runs: vec![run()], seal }),
-    ]);
     let setting = Some(MirrorSetting { size_bytes: 488 });
     let kinds = [CopyFaultKind::Host, CopyFaultKind::Lost, CopyFaultKind::Doubted];
     let record_changes = [RecordChange::InSync, RecordChange::Behind];
@@ -341,6 +342,7 @@ fn check_mirrors(records: &mut Records) {
     let mut mirrored = session();
     *mirrored.backup.settings.mirror = setting;
     mirrored.job = mirrored.job.map(|job| DataJob { is_conversion: true.into(), ..job });
+    *mirrored.ended[0].is_conversion = true;
     **mirrored.mirroring = Mirroring {
         images: vec![MirroredImage {
             record,

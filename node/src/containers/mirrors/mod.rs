@@ -140,6 +140,11 @@ impl Copies {
         self.notes.lock().values().any(|note| note.has(volume))
     }
 
+    /// The note of the home that has this volume.
+    pub(crate) fn home_of(&self, volume: &str) -> Option<CopyNote> {
+        self.notes.lock().values().find(|note| note.volume(volume).is_some()).cloned()
+    }
+
     /// The links that the proxy must carry.
     pub(crate) fn routes(&self) -> proxy::MirrorRoutes {
         let mut routes = proxy::MirrorRoutes::default();

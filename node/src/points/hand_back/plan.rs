@@ -159,6 +159,7 @@ impl Points {
     }
 
     async fn summary_of(&self, volume: &str) -> Result<Option<Summary>, Failure> {
+        self.lifecycle.hosting.copies.provide(&[volume]).await?;
         let files = match self.volume_host()?.open(volume).await {
             Err(VolumeError::Missing(_)) => return Ok(None),
             files => files?,

@@ -20,6 +20,13 @@ impl Points {
         has_second_host && self.router.knows(longshore_core::FormatLevel::V0_30)
     }
 
+    /// The image that a failover would promote, or that is about to be converted back. A project
+    /// without `mirror` has none, even if a volume that no service uses is still in one.
+    pub(crate) fn mirrored_image<'a>(session: &'a Session, runs: &[&Kept]) -> Option<&'a MirroredImage> {
+        let counts = session.mirror_setting().is_some() || session.needs_conversion(runs);
+        session.present_image(runs).filter(|_| counts)
+    }
+
     /// The home of a session whose conversion should begin now. `runs` are its stateful runs.
     pub(in crate::points) fn home_to_convert(
         &self,

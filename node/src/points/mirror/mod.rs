@@ -44,10 +44,18 @@ struct Served {
     has_read_the_log: bool,
     /// Since when the home has been without a link to its mirror.
     troubled_since: Option<Instant>,
-    /// Of a former home: whether it may have answered syncs that its promoted mirror lacks.
-    has_own_writes: Option<bool>,
+    /// Of a former home. An undo can make it the home again, and another promotion can follow.
+    verdict: Option<Verdict>,
     /// The log has discarded it, so its task ends.
     is_discarded: bool,
+}
+
+/// Whether a former home may have answered syncs that its promoted mirror lacks.
+#[derive(Debug, Clone, Copy)]
+struct Verdict {
+    /// The version of the record in which the mirror was sealed.
+    version: u64,
+    has_own_writes: bool,
 }
 
 impl From<CopyError> for Failure {

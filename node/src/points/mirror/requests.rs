@@ -206,10 +206,10 @@ impl Points {
             let record = image.filter(|image| image.home() == self.core.me).map(|image| image.record);
             record.ok_or_else(|| Failure::lasting(format!("it has no mirrored image of {name}")))
         };
-        let Record { version, home: Member { copy, .. }, .. } = present_record().await?;
-        let propose = |change| {
-            let proposal = Proposal { version, change };
-            self.change(name, SessionChange::Mirror(MirrorChange::Propose { image: copy, proposal }))
+        let copy = present_record().await?.home.copy;
+        let propose = async |change| {
+            let proposal = Proposal { version: present_record().await?.version, change };
+            self.change(name, SessionChange::Mirror(MirrorChange::Propose { image: copy, proposal })).await
         };
 
         let report = self.order_copy(copy, Order::Look).await?;
@@ -227,11 +227,20 @@ impl Points {
             MirrorAction::Trust if report.status.doubt.is_none() => {
                 return Err(Failure::lasting("its copy is not in doubt"));
             }
+            MirrorAction::Trust
+                if let Some(doubt @ (Doubt::Deleted | Doubt::Foreign | Doubt::InUse)) =
+                    report.status.doubt =>
+            {
+                return Err(Failure::lasting(format!("its copy cannot be trusted: {doubt}")));
+            }
             MirrorAction::Trust => {
-                // The mirror would refuse a home with older data, so a new one takes its place.
-                propose(RecordChange::SetMirror(None)).await?;
-                self.order_copy(copy, Order::Observe(present_record().await?)).await?;
-                self.order_copy(copy, Order::Trust).await?;
+                // The mirror goes only once the home has accepted its own files. It must go, since
+                // it refuses a home with older data, and that puts the home in doubt again.
+                for change in [RecordChange::Behind, RecordChange::SetMirror(None)] {
+                    propose(change).await?;
+                    self.order_copy(copy, Order::Observe(present_record().await?)).await?;
+                    self.order_copy(copy, Order::Trust).await?;
+                }
                 self.local_copies().set_fault(copy, None);
             }
         }

@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use longshore_core::{Instant, Runtime};
 use longshore_model::sessions::{CopyFault, CopyFaultKind};
 
-use super::Served;
+use super::{Served, Verdict};
 use crate::containers::mirrors::CopyNote;
 use crate::points::Points;
 use crate::points::calls::Duty;
@@ -202,10 +202,12 @@ impl Supervisor {
     /// be asked before it observes a later version, which ends the pledge.
     fn judge_own_writes(&self, note: &CopyNote, status: &Status) {
         let Some(promotion) = note.image.superseded else { return };
-        let has_pledge =
-            status.progress == Progress::Mirrored && status.record.version == promotion.seal.version;
+        let version = promotion.seal.version;
+        let has_pledge = status.progress == Progress::Mirrored && status.record.version == version;
         self.points.mirrors.update(self.copy, |served| {
-            served.has_own_writes.get_or_insert(!has_pledge);
+            if served.verdict.is_none_or(|verdict| verdict.version != version) {
+                served.verdict = Some(Verdict { version, has_own_writes: !has_pledge });
+            }
         });
     }
 

@@ -33,11 +33,13 @@ impl Attempt {
         self.info.session.mirror_setting().is_some() && (*self.job.is_conversion || self.points.can_mirror())
     }
 
-    /// Fails if the job is a conversion into an image that this host cannot serve. That spares it
+    /// Fails if the job is a conversion into an image that this host cannot serve or hold. That spares it
     /// reading the volumes.
     pub(in crate::points) async fn check_conversion(&self) -> Result<(), Failure> {
         if *self.job.is_conversion && self.wants_an_image() {
-            self.points.mirror_host()?.room().await?;
+            let known_bytes = self.info.session.newest().map_or(0, |point| point.bytes);
+            let asked_bytes = self.info.session.mirror_setting().unwrap_or_default().size_bytes;
+            self.check_room(image_bytes(0, known_bytes).max(asked_bytes)).await?;
         }
         Ok(())
     }

@@ -157,9 +157,11 @@ impl Points {
         if fault.as_ref().map(|fault| fault.kind) != image.fault_of(self.core.me).map(|fault| fault.kind) {
             changes.push(MirrorChange::Fault { image: id, node: self.core.me, fault });
         }
-        if id == copy && image.superseded.is_some() {
-            let verdict = self.mirrors.get(copy).has_own_writes;
-            changes.extend(verdict.map(|has_own_writes| MirrorChange::Settle { image: id, has_own_writes }));
+        if let Some(promotion) = image.superseded.filter(|_| id == copy)
+            && let Some(verdict) = self.mirrors.get(copy).verdict
+            && verdict.version == promotion.seal.version
+        {
+            changes.push(MirrorChange::Settle { image: id, has_own_writes: verdict.has_own_writes });
         }
 
         let propose = |change| MirrorChange::Propose {
@@ -191,12 +193,12 @@ impl Points {
     /// retained generation away.
     async fn change_of_mirror(&self, info: &SessionInfo, image: &MirroredImage) -> Option<RecordChange> {
         let session = &info.session;
-        if !session.uses_image(image) {
+        let runs: Vec<&Kept> = info.runs.iter().collect();
+        if !session.uses_image(image) || Self::mirrored_image(session, &runs).is_none() {
             // A job in the step `Verify` may switch back to it.
             let is_needless = image.record.mirror.is_some() && session.job.is_none();
             return is_needless.then_some(RecordChange::SetMirror(None));
         }
-        let runs: Vec<&Kept> = info.runs.iter().collect();
         if session.present_image(&runs).is_none_or(|present| present.id() != image.id()) {
             return None;
         }

@@ -483,6 +483,9 @@ impl<'a> DeployDraft<'a> {
 
         let mut data_notes = api.data_notes(known, &self.deployment, &fresh_volumes);
         data_notes.extend(settings.data_note.clone());
+        if file_settings.is_some_and(|file| file.mirror) {
+            data_notes.extend(super::mirror_checks::note_on_shared_data(&self.deployment, &session.session));
+        }
         Ok(DataFindings { session, settings, fresh_volumes, recovery_notes, data_notes })
     }
 

@@ -71,7 +71,8 @@ impl NodeApi {
         if query.subfolders.len() > SUBFOLDERS_MAX {
             return Err(invalid("`subfolders` has at most 1,000 paths"));
         }
-        let Replacement { node, on_engine, record, .. } = self.replacement(project, &query.path).await?;
+        let Replacement { session, node, on_engine, record } = self.replacement(project, &query.path).await?;
+        let is_mirrored = session.image_with(node, &on_engine).is_some();
         let mut missing = Vec::new();
         if !query.subfolders.is_empty() {
             let found = self.work.projects.missing_subfolders(node, on_engine, query.subfolders).await;
@@ -81,7 +82,7 @@ impl NodeApi {
         let may_use_host = !self.deployer(&project.name)?.is_confined() && !is_confined(project);
         // The data and the client's folder must both be on this node's host.
         let can_return = match &query.checkout {
-            Some(Checkout { path, identity }) if node == self.core.me && may_use_host => {
+            Some(Checkout { path, identity }) if node == self.core.me && may_use_host && !is_mirrored => {
                 self.work.projects.sees(path, identity).await
             }
             _ => false,
@@ -143,7 +144,12 @@ impl NodeApi {
     ) -> Result<(), ApiError> {
         let name = &project.name;
         self.permit_nodes(Permission::Host, Some(name.as_str()), vec![self.core.me]).await?;
-        let Replacement { node, on_engine, record, .. } = self.replacement(project, &request.path).await?;
+        let Replacement { session, node, on_engine, record } =
+            self.replacement(project, &request.path).await?;
+        if session.image_with(node, &on_engine).is_some() {
+            let message = format!("{} is in the mirrored image of {name}", written_path(&request.path));
+            return Err(conflict(message, "first deploy the project without `mirror`"));
+        }
         if !request.local.starts_with('/') || !request.former.starts_with('/') {
             return Err(invalid("`local` and `former` must be absolute paths"));
         }

@@ -3,6 +3,8 @@
 //! A host's lack refuses only the deploy that adds the line, or raises its size. Any later one may
 //! be what mends the project, so it gets a note.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::join_all;
 use longshore_api::mirror_words::{SLOW_ROUND_TRIP_US, round_trip};
 use longshore_api::overview::words::bytes;
@@ -10,9 +12,10 @@ use longshore_api::types::{ApiError, ProjectSettings};
 use longshore_api::what_if::words::listed;
 use longshore_core::NodeId;
 use longshore_model::comeback::{Destination, Lack, LackKind, Subject, comeback};
+use longshore_model::container::{folder_volume, written_path};
 use longshore_model::operations::RunPlan;
 use longshore_model::projects::{Deployment, ProjectInfo};
-use longshore_model::sessions::{MirroredImage, SessionInfo};
+use longshore_model::sessions::{MirroredImage, Session, SessionInfo, explicit_names};
 
 use super::conflict;
 use super::recoverability::project_after;
@@ -50,6 +53,28 @@ fn outside_the_image(lack: &Lack) -> Option<String> {
         _ => return None,
     };
     Some(format!("{} of {}", listed(&names), lack.owner))
+}
+
+/// What other programs know by a name or a path that they would no longer share with the project.
+/// It covers only the data that this deploy is about to bring into an image.
+pub(super) fn note_on_shared_data(deployment: &Deployment, session: &Session) -> Option<String> {
+    let containers = deployment.services.iter().map(|service| &service.container);
+    let named = explicit_names(containers).into_iter().map(|name| (format!("the volume {name}"), name));
+    let sources = deployment.services.iter().flat_map(|service| &service.setup().data.sources);
+    let paths = sources
+        .filter(|source| source.is_absolute())
+        .map(|source| (written_path(&source.path), folder_volume(session.name.as_str(), &source.path)));
+
+    // A restore or a move has said the same of the data that it has replaced.
+    let unmoved = named.chain(paths).filter(|(_, given)| !session.volumes.contains_key(given));
+    let names = Vec::from_iter(BTreeSet::from_iter(unmoved.map(|(words, _)| words)));
+    (!names.is_empty()).then(|| {
+        format!(
+            "`mirror` moves the data of {} into the mirrored image; other programs that use it will not see \
+             new writes",
+            listed(&names)
+        )
+    })
 }
 
 fn price(size_bytes: u64) -> [String; 2] {
@@ -189,7 +214,7 @@ impl NodeApi {
 
     async fn round_trip_note(&self, home: NodeId, mirror: NodeId) -> Option<String> {
         let us = self.work.points.round_trip(home, mirror).await?;
-        let hosts = format!("{} and {}", self.node_name(home), self.node_name(mirror));
+        let hosts = format!("{} and {}, a possible mirror,", self.node_name(home), self.node_name(mirror));
         let advice = if us > SLOW_ROUND_TRIP_US { "; mirror between hosts at most 2 ms apart" } else { "" };
         Some(format!("the round trip between {hosts} takes {}{advice}", round_trip(us)))
     }

@@ -143,7 +143,8 @@ async fn plan(
         // Data can only return on the project's own host.
         if !view.can_return {
             let hint = format!(
-                "run the command there as an admin, or first `longshore project move {name} --to self`"
+                "run the command there as an admin, or first `longshore project move {name} --to self`; \
+                 if the project has `mirror`, first deploy it without that line"
             );
             return Err(planned.failed(format!("its data is on {}", store.node)).hint(hint));
         }

@@ -328,7 +328,8 @@ impl NodeApi {
             (false, false) if !asked.dry_run => {
                 let message = format!("{host} does not respond, and may still run the containers of {name}");
                 // With an image, a failover takes a point only if the command names it.
-                let has_image = draft.info.session.present_image(&Vec::from_iter(&draft.info.runs)).is_some();
+                let has_image =
+                    Points::mirrored_image(&draft.info.session, &Vec::from_iter(&draft.info.runs)).is_some();
                 let usual = self.work.points.usual_point(&draft.info.session).filter(|_| !has_image);
                 let usual = usual.map(|it| it.id.to_string());
                 let chosen = asked.point.iter().filter(|point| Some(*point) != usual.as_ref());

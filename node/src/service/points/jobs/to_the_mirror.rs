@@ -52,7 +52,9 @@ impl NodeApi {
         let session = &draft.info.session;
         let name = &session.name;
         let runs = Vec::from_iter(&draft.info.runs);
-        let Some(image) = session.present_image(&runs).filter(|_| asked.point.is_none()) else {
+        let Some(image) =
+            crate::points::Points::mirrored_image(session, &runs).filter(|_| asked.point.is_none())
+        else {
             return Ok(None);
         };
         // The command then only hastens that failover, so its plan must show the point.
