@@ -106,6 +106,11 @@ class Project:
         self.hosts.sync_disks()
         return said
 
+    def is_removed(self):
+        """Fails for a moment after a host has returned."""
+        ended = self.attempt("down --volumes --yes")
+        return ended.returncode == 0 or "there is no project" in ended.stderr
+
     # Its state.
 
     def mirror_view(self):
@@ -248,5 +253,5 @@ def project_on(hosts, name, *databases):
     finally:
         project.unreachable.clear()
         hosts.heal()
-        eventually(lambda: project.attempt("down --volumes --yes").returncode == 0)
+        eventually(project.is_removed)
         eventually(lambda: not any(map(hosts.copies_on, hosts.numbers)))

@@ -251,11 +251,15 @@ def check_deployer_without_access_to_hosts_can_mirror(hosts):
     hosts.type(f"access token create ci --out {token}")
     with project_on(hosts, "wiki") as wiki:
 
-        def type_as_deployer(line):
-            return hosts.run("env", f"LONGSHORE_TOKEN_FILE={token}", *wiki.command(line)).stdout
+        def type_as_deployer(line, code=0):
+            ended = hosts.run("env", f"LONGSHORE_TOKEN_FILE={token}", *wiki.command(line), code=code)
+            return ended.stderr if code else ended.stdout
 
         wiki.services["app"]["volumes"] = ["uploads:/uploads", "/thumbnails"]
         wiki.write_file()
+        says(type_as_deployer("up", code=3), "does not have the permission restore")
+        hosts.type("access role set restorer --permission restore")
+        hosts.type("access user grant ci --role restorer --project wiki")
         type_as_deployer("up")
         wiki.write_some()
         wiki.until_mirrored()

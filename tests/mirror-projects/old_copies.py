@@ -53,7 +53,7 @@ def check_mirror_that_left_before_the_home_died_is_promoted_only_by_command(host
         eventually(lambda: project.until("home_silent")["whole_until_ms"])
         same(project.running_on(), set())
 
-        says(project.fail_over(), "anything that p1 has accepted after", f"p{mirror} has every write until then")
+        says(project.fail_over(), f"p{mirror} has every write until", "anything p1 accepted later is lost")
         project.require_loss_of(alone)
         hosts.heal()
         require_set_aside(hosts, project, 1, alone)
