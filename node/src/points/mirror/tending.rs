@@ -209,7 +209,10 @@ impl Points {
             return None;
         }
         let candidates = self.mirror_candidates(info, self.core.me).await.ok()?;
-        let node = image.next_mirror(&candidates, is_given_up, info.now)?;
+        // A host that has failed a while ago is still better than one that has left the fleet.
+        let has_left = image.mirror().is_some_and(|mirror| !self.is_member(mirror));
+        let last_resort = candidates.first().copied().filter(|_| has_left);
+        let node = image.next_mirror(&candidates, is_given_up, info.now).or(last_resort)?;
         Some(RecordChange::SetMirror(Some(Member { node: node.0, copy: new_copy_id() })))
     }
 
