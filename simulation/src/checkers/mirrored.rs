@@ -202,7 +202,7 @@ impl Mirrored {
                 if volume.has_lost_writes && !set_aside.contains(place) {
                     return Err(format!("nothing reports the writes that a failover has left in {place}"));
                 }
-                // The operator has read the present volume a moment ago, and its next write checks it.
+                // The present volume has grown since it was read, and its next write checks it.
                 let is_retained = last.is_some() && ledger.present.as_ref() != Some(place);
                 if (is_retained || volume.has_lost_writes) && !ledger.has(last.flatten(), volume.acknowledged)
                 {

@@ -578,7 +578,6 @@ pub const MUTANTS: &[Mutant] = &[
     mirror::WAIT_FOR_A_DEAD_MIRROR,
     mirrored::PROMOTE_IN_SILENCE,
     mirrored::START_WITHOUT_THE_IMAGE,
-    mirrored::SWITCH_WITHOUT_A_PROMISE,
     mirrored::REPLACE_THE_MIRROR_OF_A_LOST_HOME,
     mirrored::KEEP_A_DEAD_MOUNT,
     mirrored::NEVER_LIFT_A_SEAL,

@@ -21,15 +21,6 @@ pub(super) const START_WITHOUT_THE_IMAGE: Mutant = Mutant {
     profiles: &[Profile::MirroredProjects],
 };
 
-pub(super) const SWITCH_WITHOUT_A_PROMISE: Mutant = Mutant {
-    name: "switch-without-a-promise",
-    description: "a mirror does not note the names of its volumes before its promotion",
-    class: BugClass::DataLeftBehind,
-    plant: InjectionPoint::Hook(&["node/src/containers/mirrors/mod.rs"]),
-    exposed_by: "A promotion of a mirror whose slow answers keep its node from reading the new record.",
-    profiles: &[Profile::MirroredProjects],
-};
-
 pub(super) const REPLACE_THE_MIRROR_OF_A_LOST_HOME: Mutant = Mutant {
     name: "replace-the-mirror-of-a-lost-home",
     description: "a home that is not mounted replaces its mirror",

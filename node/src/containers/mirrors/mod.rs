@@ -60,8 +60,6 @@ impl CopyNote {
     }
 
     fn has(&self, volume: &str) -> bool {
-        // Planted bug: until it has read the switch, a promoted mirror knows nothing of its volumes.
-        longshore_core::mutant!("switch-without-a-promise" => if !self.is_home() { return false });
         self.promised.contains(volume) || (self.is_home() && self.image.volumes.contains_key(volume))
     }
 

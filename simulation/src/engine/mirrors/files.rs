@@ -23,7 +23,7 @@ fn io_error() -> io::Error {
 
 impl HostEngine {
     pub(super) fn bind(&self, volume: &str) -> Option<Bind> {
-        with(|mirrors| mirrors.hosts.get(&self.host())?.binds.get(volume).cloned())
+        with(|mirrors| mirrors.hosts.get(&self.host())?.binds.get(volume).filter(|it| !it.is_pruned).cloned())
     }
 
     pub(in crate::engine) fn is_in_an_image(&self, volume: &str) -> bool {
@@ -74,8 +74,9 @@ impl HostEngine {
 
     /// If the image is not mounted, the files stay in it.
     pub(in crate::engine) fn remove_bind(&self, volume: &str) {
+        let Some(bind) = self.bind(volume) else { return };
         with(|mirrors| {
-            let bind = mirrors.hosts.get_mut(&self.host())?.binds.remove(volume)?;
+            mirrors.host(self.host()).binds.remove(volume);
             mirrors.mounted((self.host(), bind.copy))?.folders.remove(&bind.folder)
         });
     }

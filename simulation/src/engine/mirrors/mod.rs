@@ -20,7 +20,7 @@ use rand::RngExt;
 
 use self::copy::{ImageCopy, Keeper};
 use self::links::Link;
-pub(crate) use self::outside::{CopySight, Harm, Lack, copies};
+pub(crate) use self::outside::{CopySight, Harm, Lack, copies, until_a_change};
 use super::HostEngine;
 use crate::observation::Seen;
 use crate::observation::mirrored::MirroredEvent;
@@ -48,6 +48,8 @@ struct Mirrors {
     copies: BTreeMap<CopyKey, ImageCopy>,
     links: Vec<Link>,
     last_keeper: u64,
+    /// The host whose node has last changed a copy.
+    last_change: Option<HostId>,
 }
 
 struct Host {
@@ -64,6 +66,8 @@ struct Host {
 struct Bind {
     copy: CopyId,
     folder: String,
+    /// The engine has forgotten it. The folder stays.
+    is_pruned: bool,
 }
 
 /// Forgets all copies when the run ends.

@@ -1,5 +1,7 @@
 //! What databases, people and checkers do with the copies, past the nodes.
 
+use std::time::Duration;
+
 use longshore_mirror::{CopyId, DiskFile, Doubt, FlushTicket, MOUNT_COUNT_OFFSET, Progress, Status};
 
 use super::copy::ImageCopy;
@@ -11,6 +13,10 @@ use crate::event;
 use crate::observation::applications::SERVICE_LABEL;
 use crate::observation::mirrored::{MirroredEvent, Place};
 use crate::plan::HostId;
+use crate::runtime::sleep_global;
+
+/// A fault that waits for a change of a copy comes within this time of it.
+const CHANGE_POLL: Duration = Duration::from_millis(40);
 
 /// What a host lacks for a while.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +25,8 @@ pub(crate) enum Lack {
     Room,
     /// Its proxy carries no links between copies.
     Links,
+    /// Its copies take a second for each answer.
+    Speed,
     /// Its copies get sealed, but that answer is lost.
     AnswerToASeal,
 }
@@ -69,6 +77,17 @@ pub(crate) fn copies() -> Vec<CopySight> {
     })
 }
 
+/// Waits until a node changes a copy, and returns its host.
+pub(crate) async fn until_a_change() -> HostId {
+    with(|mirrors| mirrors.last_change = None);
+    loop {
+        sleep_global(CHANGE_POLL).await;
+        if let Some(host) = with(|mirrors| mirrors.last_change) {
+            return host;
+        }
+    }
+}
+
 /// The last entry of each ledger in a copy.
 fn entries_in(copy: &ImageCopy) -> Vec<u64> {
     copy.stored_folders().values().filter_map(|files| entry_in(files.get(LEDGER)?)).collect()
@@ -90,7 +109,7 @@ impl Mirrors {
         }
     }
 
-    /// Acknowledges a database's last entry if that is synced. Returns whether it can write the next.
+    /// Acknowledges a database's last entry if that is synced. Returns whether it can go on.
     fn finish_write(&mut self, key: CopyKey, container: &str) -> Option<bool> {
         let database = self.host(key.0).writers.get(container)?;
         let Some((entry, ticket)) = database.unsynced else { return Some(true) };
@@ -164,7 +183,11 @@ impl HostEngine {
 
     /// The last entry of the ledger in a volume. `None`: there is none, or it cannot be read.
     pub(crate) fn last_entry(&self, volume: &str) -> Option<u64> {
-        let files = self.has(volume).then(|| self.open_files(volume))?.ok()?;
+        if let Some(bind) = with(|mirrors| mirrors.host(self.host()).binds.get(volume).cloned()) {
+            let key = (self.host(), bind.copy);
+            return with(|mirrors| entry_in(&mirrors.mounted(key)?.folders.get(&bind.folder)?.get(LEDGER)?));
+        }
+        let files = self.has(volume).then(|| self.files(volume))?;
         let mut bytes = [0; size_of::<u64>()];
         files.read(LEDGER.as_bytes(), false).ok()?.read_at(&mut bytes, 0).ok()?;
         entry_in(&bytes)
@@ -181,6 +204,15 @@ impl HostEngine {
         with(|mirrors| {
             let own = mirrors.copies.iter_mut().filter(|(key, _)| key.0 == self.host());
             own.for_each(|(_, copy)| copy.keeper = None);
+        });
+    }
+
+    /// Like `docker volume prune --all`, but it spares plain volumes, whose data it would delete.
+    pub(crate) fn prune_binds(&self) {
+        self.fault("prune binds");
+        with(|mirrors| {
+            let binds = mirrors.host(self.host()).binds.iter_mut();
+            binds.for_each(|(name, bind)| bind.is_pruned |= !self.is_named(name));
         });
     }
 

@@ -1,5 +1,6 @@
 //! What a node can do with the copies on its simulated host.
 
+use std::fmt;
 use std::time::Duration;
 
 use longshore_node::ports::mirrors::*;
@@ -13,6 +14,7 @@ use crate::runtime::sleep_global;
 /// What an order takes in each direction, and what work on files or processes takes.
 const ORDER_TIME: Duration = Duration::from_millis(1);
 const WORK_TIME: Duration = Duration::from_millis(40);
+const SLOW_ANSWER: Duration = Duration::from_secs(1);
 const FREE_BYTES: u64 = 1 << 40;
 
 fn lacks(why: impl Into<String>) -> CopyError {
@@ -22,6 +24,11 @@ fn lacks(why: impl Into<String>) -> CopyError {
 impl HostEngine {
     fn lack(&self) -> Option<Lack> {
         with(|mirrors| mirrors.host(self.host()).lack)
+    }
+
+    fn note_change(&self, copy: CopyId, what: fmt::Arguments<'_>) {
+        event!("copy {copy} {what}");
+        with(|mirrors| mirrors.last_change = Some(self.host()));
     }
 
     async fn ask_the_engine(&self) -> Result<(), CopyError> {
@@ -46,7 +53,7 @@ impl MirrorHost for HostEngine {
             match self.lack() {
                 Some(Lack::Fuse) => Err(lacks("the kernel has no FUSE")),
                 Some(Lack::Room) => Ok(0),
-                Some(Lack::Links | Lack::AnswerToASeal) | None => Ok(FREE_BYTES),
+                Some(Lack::Links | Lack::Speed | Lack::AnswerToASeal) | None => Ok(FREE_BYTES),
             }
         })
     }
@@ -58,7 +65,7 @@ impl MirrorHost for HostEngine {
                 if self.lack() == Some(Lack::Room) {
                     return Err(lacks("the disk has no room for the image"));
                 }
-                event!("copy {copy} is created with {record:?}");
+                self.note_change(copy, format_args!("is created with {record:?}"));
                 with(|mirrors| mirrors.copies.insert(key, ImageCopy::new(copy, record, size)));
             }
             sleep_global(WORK_TIME).await;
@@ -95,9 +102,10 @@ impl MirrorHost for HostEngine {
             let has_room = self.lack() != Some(Lack::Room);
             let answer = with(|mirrors| mirrors.copies.get_mut(&(self.host(), copy))?.obey(order, has_room));
             if order != Order::Look {
-                event!("copy {copy} gets {order:?}: {:?}", answer.as_ref().map(|answer| &answer.refusal));
+                let refusal = answer.as_ref().map(|answer| &answer.refusal);
+                self.note_change(copy, format_args!("gets {order:?}: {refusal:?}"));
             }
-            sleep_global(ORDER_TIME).await;
+            sleep_global(if self.lack() == Some(Lack::Speed) { SLOW_ANSWER } else { ORDER_TIME }).await;
             let is_lost = matches!(order, Order::Seal { .. }) && self.lack() == Some(Lack::AnswerToASeal);
             answer.filter(|_| !is_lost).ok_or(CopyError::Silent)
         })
@@ -120,9 +128,9 @@ impl MirrorHost for HostEngine {
             self.provide_folder(volume, is_new).ok_or_else(|| lacks(format!("{folder} does not exist")))?;
             self.ask_the_engine().await?;
 
-            let bind = Bind { copy, folder: folder.to_owned() };
+            let bind = Bind { copy, folder: folder.to_owned(), is_pruned: false };
             if !self.has(name) {
-                event!("copy {copy} has the volume {name}");
+                self.note_change(copy, format_args!("has the volume {name}"));
                 with(|mirrors| mirrors.host(self.host()).binds.insert(name.to_owned(), bind.clone()));
             }
             if self.bind(name) != Some(bind) {
@@ -130,6 +138,13 @@ impl MirrorHost for HostEngine {
             }
             Ok(())
         })
+    }
+
+    fn open<'a>(
+        &'a self,
+        volume: ImageVolume<'a>,
+    ) -> CopyResult<'a, std::sync::Arc<dyn longshore_volumes::VolumeFiles>> {
+        Box::pin(std::future::ready(self.open_files(volume.name).map_err(lacks)))
     }
 
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use longshore_api::types::*;
 use longshore_mirror::Contents;
+use longshore_model::sessions::FAILOVERS_MAX;
 
 use super::commands::job;
 use super::{CATCH_UP, Operator, Outcome, PROJECT, insist, require, until};
@@ -93,10 +94,20 @@ impl Operator<'_> {
 
     async fn fail_over_from(&self, dead: HostId) -> Outcome {
         self.tell(MirroredEvent::DeclaredOff(dead));
+        self.lost_homes.set(self.lost_homes.get() + 1);
+        if self.load.has_max_loss {
+            let has_left = async || require(self.home().await? != dead, "no automatic failover comes");
+            let outcome = insist(has_left).await;
+            // The fleet stops after a few failovers in a row, and faults cause some too.
+            let may_have_stopped = self.lost_homes.get() > FAILOVERS_MAX || self.has_had_faults();
+            if outcome.is_ok() || !may_have_stopped {
+                return outcome;
+            }
+        }
+
         let failover = JobSubmission { confirmed_off: true, ..job(JobKind::Failover) };
         insist(async || {
             if self.home().await? == dead {
-                require(!self.load.has_max_loss, "the project does not fail over by itself")?;
                 self.follow(&self.client()?.begin_job(PROJECT, &failover).await?).await?;
             }
             Ok(())

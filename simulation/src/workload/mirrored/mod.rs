@@ -1,5 +1,5 @@
-//! The run of the profile `mirrored-projects`: an operator deploys a project, and gives the commands
-//! of the plan one after the other. After each, the project must come to rest.
+//! The run of the profile `mirrored-projects`: an operator deploys a project, and gives the
+//! commands of the plan one after the other. After each, the project must come to rest.
 
 mod commands;
 mod disasters;
@@ -48,6 +48,8 @@ struct Operator<'a> {
     /// The hosts that the operator has turned off or cut off, and those that have left the fleet.
     off: RefCell<Vec<HostId>>,
     removed: RefCell<BTreeSet<HostId>>,
+    /// How many homes the operator has turned off or cut off.
+    lost_homes: Cell<usize>,
     /// The last failed move that the operator has answered with a deploy.
     answered_job: RefCell<String>,
     /// No fault is in effect, and none will come.
@@ -64,6 +66,7 @@ pub(crate) async fn run(world: &Arc<World>, load: &MirroredLoad) {
         point: RefCell::default(),
         off: RefCell::default(),
         removed: RefCell::default(),
+        lost_homes: Cell::new(0),
         answered_job: RefCell::default(),
         is_calm: Cell::new(world.plan.faults.is_empty() && load.troubles.is_empty()),
     };
@@ -180,6 +183,10 @@ impl Operator<'_> {
         self.come_to_rest().await?;
         self.tell(MirroredEvent::Ended);
         Ok(is_done)
+    }
+
+    fn has_had_faults(&self) -> bool {
+        !self.world.plan.faults.is_empty() || !self.load.troubles.is_empty()
     }
 
     async fn until_calm(&self) {

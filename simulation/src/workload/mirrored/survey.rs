@@ -60,8 +60,10 @@ impl Operator<'_> {
         let Some(last) = jobs.into_iter().rfind(|job| job.kind == JobKind::Move && !job.running) else {
             return Ok(());
         };
-        let has_had_faults = !self.world.plan.faults.is_empty() || !self.load.troubles.is_empty();
-        if has_had_faults && last.error.is_some() && self.answered_job.replace(last.id.clone()) != last.id {
+        if self.has_had_faults()
+            && last.error.is_some()
+            && self.answered_job.replace(last.id.clone()) != last.id
+        {
             self.up().await?;
         }
         Ok(())
