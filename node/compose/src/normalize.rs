@@ -161,7 +161,7 @@ fn place_of_protection(path: &str, key: &str) -> Option<String> {
     let has_key = |table: Table| table.iter().any(|(known, _)| *known == key);
     let example = match key {
         _ if !is_outer && !is_near => return None,
-        "backup" | "failover" => format!("{key}: ..."),
+        "backup" | "failover" | "mirror" => format!("{key}: ..."),
         _ if has_key(BACKUP) => format!("backup: {{{key}: ...}}"),
         _ if has_key(FAILOVER) => format!("failover: {{{key}: ...}}"),
         _ => return None,

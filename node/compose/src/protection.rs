@@ -9,6 +9,8 @@ use crate::tree::Node;
 
 /// The largest image that a node creates.
 const MIRROR_BYTES_MAX: u64 = 16 << 40;
+/// A smaller size is a number whose unit was forgotten.
+const MIRROR_BYTES_MIN: u64 = 1 << 20;
 
 /// When the containers without data leave a host that does not respond.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -105,12 +107,19 @@ fn wants_mirror(text: &str) -> Parsed<bool> {
 
 fn mirror_size(text: &str) -> Parsed<u64> {
     let size = bytes(text).map_err(|_| "is not a size; write one such as 50g")?;
-    if size > MIRROR_BYTES_MAX { Err("is more than a mirror can have; write at most 16t") } else { Ok(size) }
+    match size {
+        ..MIRROR_BYTES_MIN => Err("is less than any mirror has; write a size with its unit, such as 50g"),
+        MIRROR_BYTES_MIN..=MIRROR_BYTES_MAX => Ok(size),
+        _ => Err("is more than a mirror can have; write at most 16t"),
+    }
 }
 
 fn is_mirrored(mirror: Option<&Node>) -> Result<bool> {
     match mirror {
         Some(value) if value.is_text() => value.parse(wants_mirror),
+        Some(value) if value.is_null() => {
+            Err(value.place.error("x-longshore.mirror has no value; write `mirror: true`".to_owned()))
+        }
         keys => Ok(keys.is_some()),
     }
 }
@@ -163,7 +172,7 @@ pub(crate) fn protection(model: &Node) -> Result<Protection> {
         wait_ms: failover.parsed("wait", milliseconds)?,
         is_warm: failover.parsed("standby", is_warm)?,
         has_plain_failover: failover.is_text(),
-        is_mirrored: is_mirrored(all.get("mirror"))?,
+        is_mirrored: is_mirrored(all.entry("mirror"))?,
         mirror_bytes: all.get("mirror").unwrap_or(&absent).parsed("size", mirror_size)?,
         ttl_ms: all.parsed("ttl", milliseconds)?,
         labels: all.pairs("labels"),

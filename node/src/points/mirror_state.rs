@@ -339,7 +339,6 @@ impl Situation {
     fn whole_until_ms(&self) -> Result<u64, String> {
         let mirror = self.mirror.as_ref().ok_or("it has no mirror")?;
         let problem = match (&mirror.answer, self.fault_of(mirror)) {
-            _ if !self.facts.is_whole => "lacks a volume".to_owned(),
             (Answer::Silent | Answer::Late, _) => DOES_NOT_RESPOND.to_owned(),
             (_, Some(CopyFault { why, .. })) | (Answer::Copy(CopyView { doubt: Some(why), .. }), _) => {
                 format!("cannot be used ({why})")
@@ -358,7 +357,8 @@ impl Situation {
         let mirror = self.whole_until_ms().map(|until_ms| {
             let name = self.mirror.as_ref().map_or("", |host| &host.name);
             let time = time_in_words(until_ms, self.unix_ms);
-            format!("{name} has every write until {time} ({} ago)", age(until_ms))
+            let exception = if self.facts.is_whole { "" } else { ", but lacks a new volume" };
+            format!("{name} has every write until {time} ({} ago){exception}", age(until_ms))
         });
         let point = match self.facts.point {
             Some((_, unix_ms)) => format!("the newest backup is {} old", age(unix_ms)),

@@ -179,7 +179,7 @@ impl Attempt {
             Step::Spread if self.job.task == Task::Save => Box::pin(self.save_generation()).await,
             Step::Spread => self.spread(self.source_point()?).await,
             Step::Validate => self.validate().await,
-            Step::Fill if self.job.is_promotion() => self.name_promoted_volumes().await,
+            Step::Fill if self.job.is_promotion() => Box::pin(self.name_promoted_volumes()).await,
             Step::Fill | Step::CatchUp => self.fill().await,
             Step::Stop => {
                 let _stopped = self.stop_runs(StopFor::Switch).await?;

@@ -48,7 +48,9 @@ impl Points {
     /// node that responds has a point of it, or its mirror.
     pub(crate) fn way_back(&self, session: &Session, runs: &[&Kept]) -> Option<WayBack> {
         let name = &session.name;
-        if let Some(image) = session.whole_image(runs).filter(|image| self.sound_mirror(image).is_some()) {
+        if let Some(image) =
+            Self::mirrored_image(session, runs).filter(|image| self.sound_mirror(image).is_some())
+        {
             return Some(if self.router.lacks_quorum_for(name) {
                 WayBack::Recovery
             } else if image.record.in_sync {

@@ -73,6 +73,8 @@ fn mistakes_in_mirror_are_refused_with_what_to_write() {
         ("{mirror: 50G}", "write `mirror: {size: 50g}`"),
         ("{mirror: {size: -1}}", "x-longshore.mirror.size: \"-1\" is not a size"),
         ("{mirror: {size: 99999T}}", "write at most 16t"),
+        ("{mirror: {size: 50}}", "write a size with its unit"),
+        ("{mirror: }", "write `mirror: true`"),
         ("{mirror: {sise: 1g}}", "did you mean \"size\"?"),
         ("{mirrors: true}", "did you mean \"mirror\"?"),
     ];

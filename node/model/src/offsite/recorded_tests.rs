@@ -82,6 +82,7 @@ fn check_backups(records: &mut Records) {
         ("offsite", BackupSetting::Offsite(offsite.clone())),
         ("drill", BackupSetting::Drill(Some(1027))),
         ("warm", BackupSetting::Warm(true)),
+        ("mirror", BackupSetting::Mirror(None)),
     ]);
     records.check_standard(each![
         ("assign", BackupChange::Assign { former: Some(id.0), new: Some((node, OffsiteTaskKind::Copy(id))) }),

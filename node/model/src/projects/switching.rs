@@ -147,7 +147,7 @@ impl Projects {
         }
 
         let runs = Vec::from_iter(operations.of_project(name));
-        let image = session.whole_image(&Vec::from_iter(operations.stateful(name)));
+        let image = session.present_image(&Vec::from_iter(operations.stateful(name)));
         let stale_image = image.filter(|image| data_job.is_promotion() && !image.record.in_sync);
         Ok(BeforeSwitch {
             job: data_job.clone(),

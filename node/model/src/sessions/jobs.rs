@@ -151,7 +151,7 @@ impl Stored {
                 if request.is_promotion() && context.level >= FormatLevel::V0_30 =>
             {
                 let runs = Vec::from_iter(context.operations.stateful(&session.name));
-                let mirror = session.whole_image(&runs).and_then(MirroredImage::mirror);
+                let mirror = session.present_image(&runs).and_then(MirroredImage::mirror);
                 let target = mirror.filter(|node| request.target == Some(*node));
                 Route { source: None, target: target.ok_or(SessionError::Changed)? }
             }

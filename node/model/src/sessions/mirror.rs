@@ -218,7 +218,7 @@ impl Session {
         names
     }
 
-    /// The image that has all volumes of `runs`. Only such a one can take over.
+    /// The image that has all volumes of `runs`. Only such a one takes over without a loss.
     pub fn whole_image(&self, runs: &[&Kept]) -> Option<&MirroredImage> {
         let is_whole = !runs.is_empty() && self.volumes_outside_the_image(runs).is_empty();
         self.present_image(runs).filter(|_| is_whole)

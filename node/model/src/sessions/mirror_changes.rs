@@ -222,12 +222,12 @@ impl Stored {
         &mut self,
         context: &mut Context<'_>,
         runs: Vec<RunPlan>,
-        seal: Seal,
+        mut seal: Seal,
     ) -> Result<(), SessionError> {
         let session = &self.session;
         let job = session.job.as_ref().filter(|job| job.is_promotion()).ok_or(SessionError::Outdated)?;
         let old_runs = Vec::from_iter(context.operations.stateful(&session.name));
-        let old = session.whole_image(&old_runs).filter(|image| image.mirror() == Some(job.target));
+        let old = session.present_image(&old_runs).filter(|image| image.mirror() == Some(job.target));
         let old = old.ok_or(SessionError::Changed)?;
 
         let changed = |change: RecordChange| {
@@ -242,11 +242,21 @@ impl Stored {
             context,
         );
         for (given, staged) in &job.staged {
-            let folder = old.volumes.get(session.engine_name(given)).ok_or(SessionError::Changed)?;
-            promoted.volumes.insert(staged.clone(), folder.clone());
+            let folder = old.volumes.get(session.engine_name(given));
+            promoted.volumes.extend(folder.map(|folder| (staged.clone(), folder.clone())));
+        }
+        if promoted.volumes.is_empty() {
+            return Err(SessionError::Changed);
+        }
+
+        // A volume that waits for its conversion comes from the newest point, or begins anew.
+        let lacks_a_volume = promoted.volumes.len() < job.staged.len();
+        if lacks_a_volume {
+            let saved_ms = session.newest().map_or(old.since_ms, |point| point.unix_ms);
+            seal.whole_until_ms = seal.whole_until_ms.min(saved_ms);
         }
         let old_home = old.home();
-        let was_in_sync = old.record.in_sync;
+        let may_be_lossless = old.record.in_sync && !lacks_a_volume;
         // The home has then stopped the containers, and has reported a mirror that lacks a write.
         let has_stopped = job.needs_stop();
         let promotion = Superseded {
@@ -262,9 +272,9 @@ impl Stored {
         let left = session.mirroring.image_mut(left_record.home.copy)?;
         left.record = left_record;
         // With manual failover, a home that is cut off goes on alone, and the log does not know.
-        left.superseded = (was_in_sync && !has_stopped).then_some(promotion);
+        left.superseded = (may_be_lossless && !has_stopped).then_some(promotion);
         session.mirroring.images.push(promoted);
-        if !was_in_sync {
+        if !may_be_lossless {
             session.set_aside_after_promotion(old_home, promotion);
         }
         Ok(())

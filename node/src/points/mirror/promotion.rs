@@ -11,6 +11,7 @@ use crate::containers::images::Sharing;
 use crate::containers::mirrors::CopyNote;
 use crate::points::Points;
 use crate::points::failure::Failure;
+use crate::points::filling::{VolumeFill, fill_volume};
 use crate::points::progress::Progress;
 use crate::points::runner::Attempt;
 use crate::points::validate::MissingImages;
@@ -19,10 +20,10 @@ use crate::ports::mirrors::{self, Contents, CopyId, Order};
 /// How long the old home's last sync may take. One that hangs has answered nobody.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The image that has all volumes of a session's runs.
+/// The image of a session's present generation.
 fn image_of(info: &SessionInfo) -> Result<&MirroredImage, Failure> {
-    let image = info.session.whole_image(&Vec::from_iter(&info.runs));
-    image.ok_or_else(|| Failure::lasting("no mirror has all volumes of the project"))
+    let image = info.session.present_image(&Vec::from_iter(&info.runs));
+    image.ok_or_else(|| Failure::lasting("the project has no mirrored image"))
 }
 
 impl Points {
@@ -64,11 +65,29 @@ impl Points {
 }
 
 impl Attempt {
-    /// The step `Fill`: lets the log name the volumes of the new generation.
+    /// The step `Fill`: lets the log name the volumes of the new generation. One that still waits
+    /// for its conversion is filled from the newest point. If that lacks it too, it begins as it
+    /// did at its first deploy.
     pub(in crate::points) async fn name_promoted_volumes(&self) -> Result<Report, Failure> {
         let volumes = self.info.volumes();
         let given_names = volumes.iter().map(|name| self.info.session.given_name(name).to_owned()).collect();
-        self.report(Report::Stage(given_names)).await?;
+        let SessionReply::Staged(staged) = self.report(Report::Stage(given_names)).await? else {
+            return Err(SessionError::Changed.into());
+        };
+
+        let session = &self.info.session;
+        let runs = Vec::from_iter(&self.info.runs);
+        let outside = session.volumes_outside_the_image(&runs);
+        let Some(point) = session.newest().filter(|_| !outside.is_empty()) else { return Ok(Report::Done) };
+        let source = self.points.source(point).await?;
+        for (name, wanted) in source.data_trees().await? {
+            let Some(volume) = staged.get(&name).filter(|_| outside.contains(&name.as_str())) else {
+                continue;
+            };
+            let files = self.points.volume_host()?.create(volume, session.name.as_str()).await?;
+            let fill = VolumeFill { name: &name, files, former: None, present: Default::default(), wanted };
+            fill_volume(&source, &self.progress, fill).await?;
+        }
         Ok(Report::Done)
     }
 
@@ -108,7 +127,12 @@ impl Attempt {
         // Without the note, the engine would create empty volumes with the new names.
         let note =
             points.local_copies().note(copy).ok_or_else(|| Failure::lasting("the mirror has no copy yet"))?;
-        points.save_note(CopyNote { promised: self.job.staged.values().cloned().collect(), ..note }).await?;
+        let image = image_of(&info)?;
+        let is_in_the_image = |given: &str| image.volumes.contains_key(info.session.engine_name(given));
+        let mirrored = self.job.staged.iter().filter(|(given, _)| is_in_the_image(given));
+        points
+            .save_note(CopyNote { promised: mirrored.map(|(_, name)| name.clone()).collect(), ..note })
+            .await?;
 
         points.order_copy(copy, Order::Observe(record)).await?;
         let sealed = points.order_copy(copy, Order::Seal { version: record.version }).await;

@@ -157,7 +157,8 @@ impl NodeApi {
         match self.work.points.mirror_room_at(node).await {
             Ok(room) if room.free_bytes >= needed_bytes => Ok(()),
             Ok(room) => Err(Obstacle::Lasting(format!(
-                "{}: the image needs {}, and the disk of the node's data folder can spare {}; free some space",
+                "{}: the image needs {}, and the disk of the node's data folder can spare {}; free some space, or lower \
+                 `mirror.size`",
                 self.node_name(node),
                 bytes(needed_bytes),
                 bytes(room.free_bytes)

@@ -306,3 +306,30 @@ fn changes_about_mirrors_wait_for_their_format_level() {
         assert_eq!(change.level(), FormatLevel::V0_30, "{change:?}");
     }
 }
+
+#[test]
+fn volume_that_awaits_its_conversion_does_not_forbid_a_promotion_and_is_set_aside() {
+    let mut log = Log::mirrored();
+    let mut second = run();
+    second.spec.name = Some("files".into());
+    rename_volume(&mut second.spec.container, "data", "more");
+    log.operate(OperationCommand::Submit(Box::new(log.submission(second.spec.clone()))));
+    assert!(log.needs_conversion());
+    let version = log.info().session.mirroring.images[0].record.version;
+
+    log.begin_without_a_point(Task::Failover { is_off: true }, Some(OTHER)).unwrap();
+    log.until(Some(Step::Fill));
+    log.report(Report::Stage(vec!["data".into(), "more".into()])).unwrap();
+    log.report(Report::Done).unwrap();
+    let staged = log.info().session.job.unwrap().staged;
+    let mut runs = vec![run(), second];
+    for (run, given) in runs.iter_mut().zip(["data", "more"]) {
+        rename_volume(&mut run.spec.container, given, &staged[given]);
+    }
+    log.report(Report::Promote { runs, seal: Seal { version, whole_until_ms: WHOLE_UNTIL_MS } }).unwrap();
+
+    let session = log.info().session;
+    assert_eq!(session.image_with(OTHER, &staged["data"]).map(MirroredImage::id), Some(MIRROR));
+    assert_eq!((session.image_with(OTHER, &staged["more"]), session.set_aside.len()), (None, 1));
+    assert!(log.needs_conversion());
+}

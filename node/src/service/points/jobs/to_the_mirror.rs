@@ -2,7 +2,8 @@
 
 use longshore_api::types::*;
 use longshore_core::{NodeId, Runtime};
-use longshore_model::sessions::{MirroredImage, Step, Task};
+use longshore_model::projects::Pin;
+use longshore_model::sessions::{MirroredImage, Session, Step, Task};
 
 use super::{Draft, conflict};
 use crate::points::{CopyProgress, time_in_words};
@@ -13,6 +14,17 @@ pub(super) struct WholeMirror {
     pub(super) node: NodeId,
     /// It has all synced writes until this time. `None`: it follows its home at this moment.
     until_ms: Option<u64>,
+}
+
+/// What becomes of a volume that is not in the mirrored image yet.
+fn loss_outside_the_image(session: &Session, volume: &str) -> String {
+    let fate = match session.newest().filter(|_| session.covered.contains_key(volume)) {
+        Some(point) => {
+            format!("returns to the backup of {}", time_in_words(point.unix_ms, Runtime::unix_time_ms()))
+        }
+        None => "loses all that containers have written to it".to_owned(),
+    };
+    format!("the {} is not mirrored yet, and {fate}", Pin::of_volume(volume))
 }
 
 impl NodeApi {
@@ -80,8 +92,8 @@ impl NodeApi {
         };
 
         let outside = session.volumes_outside_the_image(&runs);
-        if let Some(volume) = outside.first() {
-            return Err(refuse(format!("{volume} is not in its mirrored image yet"), ""));
+        if outside.len() == draft.info.volumes().len() {
+            return Err(refuse("its data is not in the mirrored image yet".to_owned(), ""));
         }
         let mirror = self.whole_mirror(image).await.map_err(|why| {
             let may_return = image.mirror().is_some_and(|node| !self.work.points.responds(node));
@@ -95,10 +107,13 @@ impl NodeApi {
         }
 
         let home = self.node_name(image.home());
+        let losses = Vec::from_iter(outside.iter().map(|volume| loss_outside_the_image(session, volume)));
         let Some(until_ms) = mirror.until_ms else {
+            let others = if losses.is_empty() { "" } else { " in the image" };
             draft.remarks.push(format!(
-                "{host} has every write, and {home} stops the containers first; nothing is lost"
+                "{host} has every write, and {home} stops the containers first; nothing{others} is lost"
             ));
+            draft.remarks.extend(losses);
             return Ok(Some(mirror));
         };
         let until = time_in_words(until_ms, Runtime::unix_time_ms());
@@ -110,6 +125,7 @@ impl NodeApi {
         draft
             .remarks
             .push(format!("{host} has every write until {until}; anything {home} accepted later is lost"));
+        draft.remarks.extend(losses);
         Ok(Some(mirror))
     }
 }
