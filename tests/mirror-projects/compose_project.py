@@ -33,6 +33,7 @@ class Project:
         self.clients = [Client(self, place, Uploads("app", f"/{place}")) for place in ("uploads", "thumbnails")]
         # Hosts that its clients do not try.
         self.unreachable = set()
+        self.external = set()
         self.has_tables = False
         for database in databases:
             self.add_database(database)
@@ -76,7 +77,8 @@ class Project:
 
     def write_file(self):
         mounts = [mount for keys in self.services.values() for mount in keys.get("volumes", [])]
-        volumes = {mount.split(":")[0]: {} for mount in mounts if mount[0].isalpha()}
+        names = [mount.split(":")[0] for mount in mounts if mount[0].isalpha()]
+        volumes = {name: {"external": True} if name in self.external else {} for name in names}
         content = {"name": self.name, "services": self.services, "volumes": volumes, "x-longshore": self.settings}
         (self.folder / "compose.yaml").write_text(json.dumps(content, indent=1))
 
@@ -130,7 +132,7 @@ class Project:
             raise AssertionError(f"{self.name} is not {' or '.join(states)}: {views[-1:]}") from None
 
     def until_mirrored(self):
-        """A folder or an anonymous volume counts as data only after its first write."""
+        """The volumes that its clients have written to must be among the mirrored ones."""
         written = sum(bool(client.writes) for client in self.clients)
         eventually(lambda: len((self.view("project inspect") or {}).get("volumes", [])) >= written)
         return self.until("mirrored")

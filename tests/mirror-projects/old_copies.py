@@ -3,7 +3,7 @@
 import time
 
 from checks import eventually, same, says
-from compose_project import commands_in, project_on
+from compose_project import Project, commands_in, project_on
 from faults import cut_off, stalled, stopped_engine
 
 HOSTS = 3
@@ -188,3 +188,35 @@ def check_last_point_of_a_home_without_docker_has_the_data(hosts):
         assert last != before
         project.type(f"restore {last} --yes")
         same([write for write in project.lost() if write.host == 1], [])
+
+
+def check_data_outside_the_image_does_not_forbid_the_failover(hosts):
+    """A container that is no part of the project keeps the new data from being converted.
+
+    It comes last, since `down --volumes` keeps an external volume, and so its image.
+    """
+    project = Project(hosts, "new")
+    # A schedule would save the new folder at once.
+    project.settings["backup"] = False
+    project.start(on=1)
+    (project.folder / "seed").mkdir()
+    (project.folder / "seed/deployed").touch()
+    hosts.docker(1, "run", "--detach", "--name=stranger", "--volume=more:/more", hosts.publish("other:1", "2").name)
+    project.services["app"]["volumes"] += ["more:/more", "./seed:/seed"]
+    project.external.add("more")
+    project.up()
+    project.until("conversion_failed")
+    project.type("exec app busybox touch /more/saved")
+    hosts.type("point create new")
+    project.type("exec app busybox touch /more/unsaved /seed/unsaved")
+    eventually(lambda: "./seed has data" in project.type("ls new"))
+    project.write_some()
+    hosts.docker(1, "rm", "--force", "stranger")
+
+    hosts.lose(1)
+    said = project.fail_over()
+    says(said, "more is not mirrored yet, and returns to the backup", "./seed is not mirrored yet, and loses")
+    project.until_mirrored()
+    project.require_all_writes()
+    same(project.type("exec app busybox find /more /seed -type f").split(), ["/more/saved", "/seed/deployed"])
+    same([entry["node"] for entry in project.set_aside()], ["p1"])

@@ -270,10 +270,16 @@ impl Supervisor {
         let is_idle =
             has_read_the_log && is_fault_on_record && report.is_some_and(|it| is_at_rest(&it.status));
 
-        let interval = match report.and_then(|report| report.status.proposal) {
-            Some(_) => Duration::ZERO,
-            None if is_idle => IDLE_REFRESH_INTERVAL,
-            None => REFRESH_INTERVAL,
+        // A former home that answers knows whether it has writes of its own.
+        let has_news =
+            report.is_some_and(|it| it.status.proposal.is_some() || note.image.superseded.is_some());
+
+        let interval = if has_news {
+            Duration::ZERO
+        } else if is_idle {
+            IDLE_REFRESH_INTERVAL
+        } else {
+            REFRESH_INTERVAL
         };
         if self.asked_for_refresh.is_none_or(|at| at.elapsed() >= interval) {
             self.asked_for_refresh = Some(Instant::now());

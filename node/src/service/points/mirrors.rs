@@ -54,6 +54,7 @@ impl NodeApi {
             MirrorAction::Check => (points::MirrorAction::Check, "check"),
             MirrorAction::Renew => (points::MirrorAction::Renew, "renew"),
             MirrorAction::Trust => (points::MirrorAction::Trust, "trust"),
+            _ => return Err(ApiError::new(ErrorCode::Invalid, format!("unknown action {action:?}"))),
         };
         let refuse = |why: &str| {
             ApiError::new(ErrorCode::Conflict, format!("cannot {verb} a copy of {name}: {why}"))

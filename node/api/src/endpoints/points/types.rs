@@ -470,6 +470,7 @@ impl GenerationJob {
 /// How far a project's data is on a second host.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum MirrorState {
     /// Its compose file asks for no mirror.
     #[default]
@@ -526,6 +527,7 @@ pub struct MirrorView {
 /// What an operator can do to a mirror.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum MirrorAction {
     /// Begins to compare the two copies. A difference ends the state `mirrored`.
     Check,
