@@ -120,7 +120,7 @@ def check_deleted_image_is_named(scene):
         write_rows(pair.home)
         pair.home.image.unlink()
         until_doubted(pair.home, "deleted")
-        says(pair.home.mount_outcome()["why"], "deleted or replaced")
+        says(pair.home.mount_failure(), "deleted or replaced")
         pair.home.stop()
         says(subprocess.run(pair.home.command(), capture_output=True, text=True).stderr, "image: the file is missing")
         pair.promote()

@@ -93,6 +93,11 @@ class Copy:
 
         return until(f"copy {self.number} to mount", outcome)
 
+    def mount_failure(self):
+        """Why its file system has failed. The keeper learns that a moment after the server."""
+        until(f"the mount of copy {self.number} to fail", lambda: self.mount_outcome()["state"] == "failed")
+        return self.mount_outcome()["why"]
+
     def mount(self):
         outcome = self.mount_outcome()
         assert outcome["state"] == "mounted", outcome

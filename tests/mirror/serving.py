@@ -213,7 +213,7 @@ def check_killed_mounter_ends_the_mount(scene):
         (mounter,) = set(children_of(pair.home.keeper.pid)) - {pair.home.server()}
         os.kill(mounter, signal.SIGKILL)
         until("the unmount", lambda: not pair.home.files.exists())
-        says(pair.home.mount_outcome()["why"], "the process that syncs it has ended")
+        says(pair.home.mount_failure(), "the process that syncs it has ended")
         pair.home.stop()
         pair.home.start()
         pair.home.mount()
@@ -231,7 +231,7 @@ def check_old_file_system_stays_cut_off_after_a_failover_and_back(scene):
             pair.until_in_sync()
             pair.promote()
             os.kill(pair.home.server(), signal.SIGKILL)
-            same(pair.home.mount_outcome()["state"], "failed")
+            pair.home.mount_failure()
             with contextlib.suppress(OSError):
                 held.readinto(mmap.mmap(-1, 4096))
                 raise AssertionError("the old file system still reaches the image")
