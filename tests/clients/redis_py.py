@@ -144,7 +144,8 @@ def waits(client, other):
 
 host, port, other = sys.argv[1], int(sys.argv[2]), sys.argv[3]
 for protocol in (2, 3):
-    client = redis.Redis(host, port, protocol=protocol, client_name="test", username="shop", password="any")
+    # After its default timeout of 5 s, the client sends a whole pipeline again, which then counts twice.
+    client = redis.Redis(host, port, protocol=protocol, client_name="test", username="shop", password="any", socket_timeout=60)
     for check in (commands, listings, pipelines, threads):
         check(client)
     other_host(client, redis.Redis(other, port, protocol=protocol, username="shop", password="any"))
