@@ -1,4 +1,4 @@
-//! Reads the top-level `x-longshore`: the backups, the mirror and the failover of the whole project.
+//! Reads the top-level `x-longshore`: the project's backups, mirror and failover.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

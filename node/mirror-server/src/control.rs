@@ -15,7 +15,7 @@ use crate::folder::{CONTROL_SOCKET, SocketFolder};
 pub(crate) const LINE_BYTES_MAX: usize = 8 << 10;
 /// The pause before an order is repeated for a server that has restarted.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// The keeper replaces a server that is silent for so long.
+/// The keeper replaces a server that does not answer within this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a caller asks of the server.

@@ -21,7 +21,8 @@ impl Attempt {
     pub(super) async fn open_to_read(&self, volume: &str) -> Result<Arc<dyn VolumeFiles>, Failure> {
         // The engine's own folder for a volume in a mirrored image is empty.
         let copies = &self.points.lifecycle.hosting.copies;
-        if let Some(note) = copies.home_of(volume).filter(|_| self.is_handover())
+        if self.is_handover()
+            && let Some(note) = copies.home_of(volume)
             && let Some(volume) = note.volume(volume)
         {
             return Ok(copies.host()?.open(volume).await?);

@@ -39,7 +39,7 @@
 //! | [`cache`] | Redis clients get what the consistency of their namespace promises |
 //! | [`transactions`] | transactions and scripts are strictly serializable |
 //! | [`mirror`] | a mirrored image keeps its flushed writes; copies are equal; stalls end; status is true |
-//! | [`mirrored`] | a promotion keeps pledged writes; other losses are set aside; no last copy is deleted |
+//! | [`mirrored`] | promotions keep pledged writes and set others aside; a last copy stays |
 //! | [`liveness`] | the fleet agrees and serves requests after the faults end |
 
 pub mod access;

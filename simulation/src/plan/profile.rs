@@ -71,7 +71,7 @@ pub enum Profile {
     Protection,
     /// Two copies of an image stay equal, while hosts, disks, links and a model of the log fail
     Mirror,
-    /// A project with `mirror: true` is converted, moved and failed over, while hosts and copies fail
+    /// A mirrored project is converted, moved and failed over, while hosts and copies fail
     #[serde(rename = "mirrored-projects")]
     MirroredProjects,
 }

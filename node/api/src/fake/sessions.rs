@@ -86,7 +86,7 @@ impl SessionService for FakeFleet {
     async fn begin_job(&self, name: String, submission: JobSubmission) -> Result<JobPlan, ApiError> {
         self.enter("begin_job", &format!("{name} {submission:?}")).await?;
         let is_promotion = submission.kind == JobKind::Failover && submission.point.is_none();
-        let promoted = self.state.lock().mirror.first().filter(|_| is_promotion).cloned();
+        let promoted = if is_promotion { self.state.lock().mirror.first().cloned() } else { None };
         Ok(JobPlan {
             job: (!submission.dry_run).then(|| JOB.to_owned()),
             session: name,

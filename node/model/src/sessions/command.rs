@@ -207,7 +207,8 @@ pub struct JobRequest {
 }
 
 impl JobRequest {
-    /// A move without a target stays on its host: see [`DataJob::is_conversion`](super::DataJob::is_conversion).
+    /// A move without a target stays on its host.
+    /// See [`DataJob::is_conversion`](super::DataJob::is_conversion).
     pub(super) fn is_conversion(&self) -> bool {
         self.task == Task::Move && self.target.is_none()
     }

@@ -221,7 +221,7 @@ impl Session {
     /// The image that has all volumes of `runs`. Only such a one takes over without a loss.
     pub fn whole_image(&self, runs: &[&Kept]) -> Option<&MirroredImage> {
         let is_whole = !runs.is_empty() && self.volumes_outside_the_image(runs).is_empty();
-        self.present_image(runs).filter(|_| is_whole)
+        if is_whole { self.present_image(runs) } else { None }
     }
 
     /// Whether a move on the same host must bring volumes into an image, or out of one.

@@ -187,7 +187,7 @@ impl Stored {
         }
         let home = Member { node: job.target.0, copy };
         let runs = Vec::from_iter(context.operations.stateful(&session.name));
-        let present = session.present_image(&runs).filter(|_| *job.is_conversion);
+        let present = if *job.is_conversion { session.present_image(&runs) } else { None };
 
         let mut staying = BTreeMap::new();
         for given in &volumes {
@@ -196,7 +196,7 @@ impl Stored {
                 staying.insert(given.clone(), on_engine.to_owned());
             }
         }
-        let kept_image = present.filter(|_| !staying.is_empty()).map(MirroredImage::id);
+        let kept_image = if staying.is_empty() { None } else { present.map(MirroredImage::id) };
         let mut new = next_generation_names(session, volumes, context)?;
         new.retain(|given, _| !staying.contains_key(given));
         if new.is_empty() && kept_image.is_none() {
@@ -217,7 +217,7 @@ impl Stored {
     }
 
     /// Switches to the sealed mirror, on which the job's staged names stand for the same folders.
-    /// The old home's copy becomes an image of its own, with the volumes of the retained generation.
+    /// The old home's copy becomes a separate image that holds the retained generation.
     pub(super) fn promote(
         &mut self,
         context: &mut Context<'_>,

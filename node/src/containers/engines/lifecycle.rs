@@ -175,8 +175,8 @@ impl Lifecycle {
         self.stop(&container).await
     }
 
-    /// Stops a container whose files have failed, without asking its group. The reconciler starts it
-    /// again, whatever its restart policy.
+    /// Stops a container whose files have failed, without asking its group. The reconciler
+    /// starts it again, whatever its restart policy.
     pub(crate) async fn interrupt(&self, id: &str) -> Result<(), EngineError> {
         self.stop(&self.inspect(id).await?).await?;
         self.expected.was_stopped(id);

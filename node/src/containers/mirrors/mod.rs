@@ -65,7 +65,10 @@ impl CopyNote {
 
     /// `None`: this copy is not the home of a volume with that name on the engine.
     pub(crate) fn volume<'a>(&'a self, name: &'a str) -> Option<ImageVolume<'a>> {
-        let folder = self.image.volumes.get(name).filter(|_| self.is_home())?;
+        if !self.is_home() {
+            return None;
+        }
+        let folder = self.image.volumes.get(name)?;
         Some(ImageVolume { name, session: self.session.as_str(), copy: self.copy, folder })
     }
 }

@@ -17,7 +17,7 @@ use crate::points::runner::Attempt;
 use crate::points::validate::MissingImages;
 use crate::ports::mirrors::{self, Contents, CopyId, Order};
 
-/// How long the old home's last sync may take. One that hangs has answered nobody.
+/// Timeout of the old home's last sync. A sync that hangs has acknowledged no write.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The image of a session's present generation.
@@ -51,7 +51,7 @@ impl Points {
         let hosting = &self.lifecycle.hosting;
         let runs = Vec::from_iter(info.runs.iter().map(RunPlan::of));
         for container in runs.iter().map(|run| &run.spec.container) {
-            // The old home may have been the only node with the mounted files. A point has them too.
+            // Perhaps only the old home had the mounted files. A point has them too.
             if hosting.provide_for_a_restore(container, None).await.is_err()
                 && let Some(point) = info.session.newest()
             {
@@ -91,7 +91,7 @@ impl Attempt {
         Ok(Report::Done)
     }
 
-    /// Ends the step `Stop`, on the old home: syncs what the containers have left in the page cache.
+    /// Ends the step `Stop` on the old home: syncs what the containers left in the page cache.
     /// If the mirror may lack any of it, the log learns that before the switch.
     pub(in crate::points) async fn sync_before_promotion(&self) -> Result<(), Failure> {
         let points = &self.points;

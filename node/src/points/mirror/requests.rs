@@ -68,7 +68,7 @@ pub(crate) struct CopyView {
     pub(crate) trouble: Option<String>,
     /// Why it would not be promoted or mounted.
     pub(crate) doubt: Option<String>,
-    /// Of a mirror that can be promoted: it has all synced writes until this time of its wall clock.
+    /// A promotable mirror has all synced writes until this time, by its wall clock.
     pub(crate) whole_until_ms: Option<u64>,
 }
 

@@ -27,7 +27,7 @@ const IDLE_REFRESH_INTERVAL: Duration = Duration::from_mins(5);
 /// The pause before processes are started again. It doubles while they keep failing.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Processes that have run for so long have not failed in a row.
+/// After this uptime, the backoff between restarts is reset.
 const STABLE_AFTER: Duration = Duration::from_mins(1);
 /// Time between two attempts to replace the server of another release, or to grow the image.
 const UPKEEP_PAUSE: Duration = Duration::from_mins(1);

@@ -33,8 +33,8 @@ impl Attempt {
         self.info.session.mirror_setting().is_some() && (*self.job.is_conversion || self.points.can_mirror())
     }
 
-    /// Fails if the job is a conversion into an image that this host cannot serve or hold. That spares it
-    /// reading the volumes.
+    /// Fails if the job is a conversion into an image that this host cannot serve or hold.
+    /// The job then ends before it reads the volumes.
     pub(in crate::points) async fn check_conversion(&self) -> Result<(), Failure> {
         if *self.job.is_conversion && self.wants_an_image() {
             let known_bytes = self.info.session.newest().map_or(0, |point| point.bytes);

@@ -21,7 +21,7 @@ use crate::points::calls::Duty;
 use crate::points::failure::Failure;
 use crate::ports::mirrors::{CopyId, GROUP_BYTES, Mount, Order, TRIAL_COPY};
 
-/// A home that has had no link to its mirror for so long takes another host, if there is one.
+/// After this time without a link, the home moves its mirror to another host, if there is one.
 const GIVE_UP_AFTER: Duration = Duration::from_mins(5);
 const TASK_END_POLL: Duration = Duration::from_millis(50);
 
@@ -170,7 +170,7 @@ impl Points {
         };
         let report = self.order_copy(copy, Order::Look).await.ok();
         let is_serving = report.as_ref().is_some_and(|report| matches!(report.mount, Mount::Mounted { .. }));
-        // Planted bug: a home that cannot be used replaces the mirror, which has the only good data.
+        // Planted bug: an unusable home replaces the mirror, which has the only good data.
         longshore_core::mutant!("replace-the-mirror-of-a-lost-home" => if id == copy && !is_serving {
             changes.extend(self.change_of_mirror(info, image).await.map(propose));
         });

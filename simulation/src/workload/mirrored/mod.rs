@@ -28,7 +28,7 @@ const IMAGE: &str = "registry.example/app:1";
 const POLL: Duration = Duration::from_millis(500);
 /// After the faults or its return, a host counts as healthy within this time.
 const CATCH_UP: Duration = Duration::from_secs(12);
-/// For so long the operator repeats a command that the fleet refuses.
+/// How long the operator retries a command that the fleet refuses.
 const INSISTENCE: Duration = Duration::from_secs(40);
 
 /// What the project's compose file says.
