@@ -1,0 +1,42 @@
+//! Reminds nodes of what a session's mirrored images need from them.
+
+use longshore_core::NodeId;
+use longshore_model::operations::Kept;
+use longshore_model::sessions::*;
+
+use super::{Nodes, Pass, Scheduler};
+use crate::points::calls::Duty;
+
+impl Scheduler {
+    /// Reminds the home if its volumes must go into a mirrored image, or out of one.
+    pub(super) fn remind_of_conversion(&self, session: &Session, pass: Pass<'_>) {
+        if session.mirror_setting().is_none() && session.mirroring.images.is_empty() {
+            return;
+        }
+        let stateful: Vec<&Kept> = pass.state.operations().stateful(&session.name).collect();
+        if let Some(project) = pass.state.projects().get(&session.name)
+            && let Some(home) = self.points.home_to_convert(session, project, &stateful, pass.now)
+            && !self.is_silent(home)
+        {
+            self.points.remind(home, &session.name, Duty::Mirror);
+        }
+    }
+
+    /// Reminds the nodes whose copies of mirrored images may lag behind the record. Returns the
+    /// changes that forget the discarded copies of former members.
+    pub(super) fn remind_mirrors(&self, session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
+        let is_leaving = |node: NodeId| nodes.draining.contains(&node) || !nodes.is_reliable(node);
+        let losing_mirrors =
+            session.mirroring.images.iter().filter(|image| image.mirror().is_some_and(is_leaving));
+        for node in
+            session.nodes_with_mirror_work().into_iter().chain(losing_mirrors.map(MirroredImage::home))
+        {
+            if nodes.members.contains(&node) && !self.is_silent(node) {
+                self.points.remind(node, &session.name, Duty::Mirror);
+            }
+        }
+        let discarded = session.mirroring.discarded.iter().map(|old| old.member);
+        let gone = discarded.filter(|member| !nodes.members.contains(&NodeId(member.node)));
+        gone.map(|member| SessionChange::Mirror(MirrorChange::Forget(member.copy))).collect()
+    }
+}
