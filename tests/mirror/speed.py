@@ -20,6 +20,9 @@ from ratios import record  # noqa: E402
 ROUNDS = int(os.environ.get("ROUNDS", 5))
 PGBENCH_S = 5
 FILE_BYTES = 512 * MIB
+# What a usual cloud volume can write.
+LIMITED_MIB_PER_S = 250
+WRITE_LIMITS = Path("/sys/fs/cgroup/blkio/blkio.throttle.write_bps_device")
 # PostgreSQL refuses to run as root. In a user namespace it has another name, and can still reach root's folders.
 AS_USER = ("unshare", "--map-user=nobody")
 
@@ -63,6 +66,10 @@ def mib_per_s(*arguments):
     return FILE_BYTES / MIB / (time.monotonic() - began)
 
 
+def written_mib_per_s(file):
+    return mib_per_s("if=/dev/zero", f"of={file}", "conv=fsync")
+
+
 def interleaved(pair, measure, subjects):
     """A round counts only if the mirror has been in sync throughout."""
     rounds = []
@@ -96,11 +103,49 @@ def check_speed(scene):
                 print(f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
 
         files = [pair.home.files / "file", plain / "file"]
-        rounds = interleaved(pair, lambda it: mib_per_s("if=/dev/zero", f"of={it}", "conv=fsync"), files)
+        rounds = interleaved(pair, written_mib_per_s, files)
         met.append(record("mirror: sequential writes", "plain folder", "MiB/s", rounds, 0.35))
         rounds = interleaved(pair, lambda it: statistics.median(mib_per_s(f"if={it}", "of=/dev/null") for _ in range(9)), files)
         met.append(record("mirror: cached reads", "plain folder", "MiB/s", rounds, 0.95))
     assert all(met), "a target is missed"
+
+
+@contextlib.contextmanager
+def limited_disk(folder):
+    """A file system on a loop device, whose writes the kernel limits."""
+
+    def run(*command):
+        return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+
+    folder.mkdir()
+    run("fallocate", "--length=4G", file := folder.with_suffix(".img"))
+    with contextlib.ExitStack() as stack:
+        device = run("losetup", "--direct-io=on", "--find", "--show", file)
+        stack.callback(run, "losetup", "--detach", device)
+        file.unlink()
+        run("mkfs.ext4", "-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0", device)
+        run("mount", device, folder)
+        stack.callback(run, "umount", "--lazy", folder)
+
+        number = Path(f"/sys/block/{Path(device).name}/dev").read_text().strip()
+        stack.callback(WRITE_LIMITS.write_text, f"{number} 0")
+        WRITE_LIMITS.write_text(f"{number} {LIMITED_MIB_PER_S * MIB}")
+        yield folder
+
+
+def check_writes_on_limited_disks(scene):
+    """Each copy has a disk of its own, as on two hosts."""
+    if not WRITE_LIMITS.exists():
+        return "skipped: only control groups of version 1 can limit a whole device"
+    folder = scene.folder()
+    with (
+        limited_disk(folder / "first") as first,
+        limited_disk(folder / "second") as second,
+        Proxies(scene.longshore, folder) as proxies,
+        Pair(scene.longshore, folder, disks=[first, second], size=3072 * MIB, links=proxies.links) as pair,
+    ):
+        rounds = interleaved(pair, written_mib_per_s, [pair.home.files / "file", first / "file"])
+    assert record(f"mirror: sequential writes, disks of {LIMITED_MIB_PER_S} MiB/s", "plain folder", "MiB/s", rounds, 0.35)
 
 
 def memory_mib(copy):

@@ -17,6 +17,7 @@ use futures_util::FutureExt;
 use longshore_core::Runtime;
 use longshore_raft::transport::tunnel::{Incoming, Stream};
 use parking_lot::Mutex;
+use rustix::net::sockopt;
 use serde::{Deserialize, Serialize};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -29,7 +30,9 @@ use crate::sockets::ACCEPT_PAUSE;
 pub const MIRROR_LINKS: &str = "mirrors";
 /// A home gives its mirror up after 2 s, and dials again by itself.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
-const BUFFER_BYTES: usize = 64 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
+/// The link must stay busy while a mirror waits for its disk. Linux doubles the value.
+const SEND_BUFFER_BYTES: usize = 1 << 20;
 
 /// As JSON, it opens a stream to the proxy of a mirror.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -91,6 +94,7 @@ fn listen(folder: &Path, copy: u64) -> io::Result<UnixListener> {
 /// The protocol numbers and checks its messages, and repairs what a broken link has lost. So the
 /// first end or error of a direction simply ends both.
 async fn join(socket: UnixStream, stream: Stream) {
+    let _ = sockopt::set_socket_send_buffer_size_force(&socket, SEND_BUFFER_BYTES);
     let (stream, _connection) = stream.into_raw();
     let (from_peer, mut to_peer) = tokio::io::split(stream);
     let (from_server, mut to_server) = socket.into_split();

@@ -278,6 +278,12 @@ impl Replica {
         self.with_home(|home, local| Ok(home.write(local, offset, bytes)?))
     }
 
+    /// Whether a large write would find no room in the queue to the mirror. The home would then
+    /// have to read it back later, so the driver does well to wait a moment.
+    pub fn is_queue_full(&self) -> bool {
+        self.home.as_ref().is_some_and(|home| home.is_queue_full(&self.local))
+    }
+
     fn check_range(&self, offset: u64, length: usize) -> Result<(), DeviceError> {
         let is_valid = length <= WRITE_BYTES_MAX && self.local.image.contains(offset, length);
         if is_valid { Ok(()) } else { Err(DeviceError::OutOfRange) }

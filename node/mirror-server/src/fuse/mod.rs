@@ -67,6 +67,12 @@ struct WaitingFlush {
     ticket: Option<FlushTicket>,
 }
 
+/// A request that the server has carried out.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Served {
+    pub(crate) written_bytes: usize,
+}
+
 /// The server's end of a connection.
 #[derive(Debug)]
 pub(crate) struct Device {
@@ -114,10 +120,10 @@ impl Device {
             .then(|| self.file.as_fd())
     }
 
-    /// Serves one request, and returns whether there was one.
-    pub(crate) fn serve(&mut self, replica: &mut Replica) -> Result<bool> {
+    /// Serves one request, if there is one.
+    pub(crate) fn serve(&mut self, replica: &mut Replica) -> Result<Option<Served>> {
         if self.connection == Connection::Ended || !self.journal.has_room_for_a_flush() {
-            return Ok(false);
+            return Ok(None);
         }
         let read = rustix::io::read(&self.file, self.journal.buffer());
         self.connection = match read {
@@ -126,13 +132,13 @@ impl Device {
             Err(Errno::NODEV | Errno::CONNABORTED) => Connection::Ended,
             Err(error) => return Err(error).cannot("read from /dev/fuse"),
         };
-        let Ok(length) = read else { return Ok(false) };
+        let Ok(length) = read else { return Ok(None) };
 
         // Tells the journal which sentinels the request has overwritten.
-        self.journal.data(length.saturating_sub(HEAD_BYTES));
+        let written_bytes = self.journal.data(length.saturating_sub(HEAD_BYTES)).len();
         self.carry_out(replica)?;
         self.journal.arm();
-        Ok(true)
+        Ok(Some(Served { written_bytes }))
     }
 
     /// Answers the flushes that are done.

@@ -7,10 +7,14 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use longshore_mirror::{Channel, CopyId, LinkId, Replica};
+use longshore_mirror::{Channel, CopyId, LinkId, Replica, WRITE_BYTES_MAX};
 use rustix::event::{PollFd, PollFlags};
+use rustix::net::sockopt;
 
 use crate::folder::{Listener, SocketFolder, link_socket};
+
+/// The link must stay busy while this thread waits for the disk. Linux doubles the value.
+const SEND_BUFFER_BYTES: usize = WRITE_BYTES_MAX;
 
 #[derive(Debug)]
 struct Link {
@@ -66,7 +70,10 @@ impl Links {
         if let Some((id, mirror)) = replica.dial() {
             let folder = SocketFolder::open(self.listener.folder());
             match folder.and_then(|folder| folder.connect(&link_socket(mirror.copy))) {
-                Ok(stream) => self.open.push(Link { id, stream, has_ended: false }),
+                Ok(stream) => {
+                    let _ = sockopt::set_socket_send_buffer_size_force(&stream, SEND_BUFFER_BYTES);
+                    self.open.push(Link { id, stream, has_ended: false });
+                }
                 Err(_) => replica.disconnect(id),
             }
         }

@@ -4,6 +4,7 @@
 //! It may be killed at any moment. The keeper then starts another, which goes on from the shared
 //! memory, and the file system only sees a pause.
 
+mod brake;
 mod callers;
 mod links;
 mod words;
@@ -19,6 +20,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::mm::MlockAllFlags;
 
+use self::brake::Brake;
 use self::callers::Callers;
 use self::links::Links;
 use crate::control::{Answer, Mount, Order, Report};
@@ -56,6 +58,7 @@ struct Wishes {
 struct Server {
     replica: Replica,
     device: Device,
+    brake: Brake,
     links: Links,
     callers: Callers,
     keeper: Line,
@@ -97,6 +100,7 @@ pub(crate) fn run(folder: &Path, links: &Path, memory: &Path) -> Result<ExitCode
 
     let mut server = Server {
         device,
+        brake: Brake::default(),
         links: Links::new(links, replica.status().copy),
         callers: Callers::new(folder),
         replica,
@@ -156,15 +160,19 @@ impl Server {
 
     /// Waits for a descriptor or the next tick, unless there is work.
     fn poll(&mut self, has_more: bool) -> Result<Ready> {
+        let braked_until = self.braked_until();
         let mut polled = vec![PollFd::new(&self.keeper, PollFlags::IN)];
-        polled.extend(self.device.pollable().map(|device| PollFd::from_borrowed_fd(device, PollFlags::IN)));
+        if braked_until.is_none() {
+            let device = self.device.pollable();
+            polled.extend(device.map(|device| PollFd::from_borrowed_fd(device, PollFlags::IN)));
+        }
         let callers_start = polled.len();
         polled.extend(self.callers.to_poll());
         let links_start = polled.len();
         polled.extend(self.links.to_poll(&mut self.replica));
 
-        let wait =
-            if has_more { Duration::ZERO } else { self.next_tick.saturating_duration_since(Instant::now()) };
+        let until = braked_until.map_or(self.next_tick, |until| until.min(self.next_tick));
+        let wait = if has_more { Duration::ZERO } else { until.saturating_duration_since(Instant::now()) };
         match rustix::event::poll(&mut polled, Timespec::try_from(wait).ok().as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error).cannot("wait for requests"),
@@ -181,11 +189,19 @@ impl Server {
 
     fn serve_requests(&mut self) -> Result<()> {
         let began = Instant::now();
-        while self.device.serve(&mut self.replica)? && began.elapsed() < TURN {
+        while let Some(served) = self.device.serve(&mut self.replica)? {
+            self.brake.note_request(served.written_bytes, Instant::now());
             // The mirror writes while the home does the next request.
             self.links.send(&mut self.replica);
+            if began.elapsed() >= TURN || self.braked_until().is_some() {
+                break;
+            }
         }
         Ok(())
+    }
+
+    fn braked_until(&self) -> Option<Instant> {
+        self.brake.holds_until(self.replica.is_queue_full(), Instant::now())
     }
 
     /// Does steps of the protocol, and returns whether more are due.

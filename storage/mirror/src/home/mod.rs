@@ -22,7 +22,7 @@ use crate::image::Doubted;
 use crate::local::{Local, REGION_CHUNKS, SILENCE_TICKS_MAX, STALL_MS_MAX, ticks};
 use crate::record::{Change, Member, Mode, Proposal, Record};
 use crate::status::{Progress, Refusal, Trouble};
-use crate::wire::{Channel, LinkId, Reply, Request, Welcome};
+use crate::wire::{Channel, LinkId, Reply, Request, WRITE_BYTES_MAX, Welcome};
 
 const STALL_TICKS_MAX: u32 = ticks(STALL_MS_MAX);
 const PING_TICKS: u32 = ticks(400);
@@ -137,6 +137,10 @@ impl Home {
             session.send_write(local, offset, bytes);
         }
         Ok(())
+    }
+
+    pub(crate) fn is_queue_full(&self, local: &Local) -> bool {
+        self.session.as_ref().is_some_and(|session| !session.has_room_for(WRITE_BYTES_MAX, local))
     }
 
     /// A flush without new writes is done at once, and costs no message.

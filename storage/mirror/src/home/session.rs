@@ -165,10 +165,13 @@ impl Session {
         }
     }
 
+    pub(super) fn has_room_for(&self, bytes: usize, local: &Local) -> bool {
+        self.channel.queued_bytes() + bytes <= local.tuning.queue_bytes
+    }
+
     pub(super) fn send_write(&mut self, local: &mut Local, offset: u64, bytes: &[u8]) {
         let chunks = local.tuning.chunks_of(offset, bytes.len());
-        let has_room = self.channel.queued_bytes() + bytes.len() <= local.tuning.queue_bytes;
-        if !self.is_streaming() || !has_room {
+        if !self.is_streaming() || !self.has_room_for(bytes.len(), local) {
             return self.postpone(chunks);
         }
         self.note_change(chunks);
