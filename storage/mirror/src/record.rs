@@ -163,8 +163,13 @@ impl Record {
                 self.term += 1;
             }
         }
+        self.begin_version();
+        Ok(())
+    }
+
+    /// Has the effect of [`Change::Behind`], for the log itself.
+    pub fn begin_version(&mut self) {
         self.version += 1;
         self.in_sync = false;
-        Ok(())
     }
 }

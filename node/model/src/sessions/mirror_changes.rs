@@ -162,8 +162,7 @@ impl Session {
         if job.is_promotion() && job.step == Step::Switch {
             let at_target = |image: &&mut MirroredImage| image.mirror() == Some(job.target);
             for image in self.mirroring.images.iter_mut().filter(at_target) {
-                let proposal = Proposal { version: image.record.version, change: RecordChange::Behind };
-                image.record.apply(proposal).expect("`Behind` fits every record of its version");
+                image.record.begin_version();
             }
         }
     }

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 
 use longshore_core::Instant;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 pub(crate) use self::requests::{CopyProgress, CopyView, MirrorAction, MirrorCall, MirrorRoom};
 use super::Points;
@@ -35,6 +36,7 @@ pub(super) struct Mirrors {
     turns: Turns,
     /// Each has a task.
     served: Mutex<BTreeMap<CopyId, Served>>,
+    task_ended: Notify,
 }
 
 /// What this process has seen of a copy.
@@ -76,6 +78,18 @@ impl Mirrors {
     fn update(&self, copy: CopyId, change: impl FnOnce(&mut Served)) {
         if let Some(served) = self.served.lock().get_mut(&copy) {
             change(served);
+        }
+    }
+
+    /// Lets the task of a discarded copy finish its step, and waits until it has ended.
+    async fn end_task(&self, copy: CopyId) {
+        self.update(copy, |served| served.is_discarded = true);
+        loop {
+            let ended = self.task_ended.notified();
+            if !self.served.lock().contains_key(&copy) {
+                return;
+            }
+            ended.await;
         }
     }
 }

@@ -95,6 +95,7 @@ impl Points {
         Runtime::run_task("serve a mirrored image", async move {
             this.stop.run_until_cancelled(supervisor.run()).await;
             this.mirrors.served.lock().remove(&copy);
+            this.mirrors.task_ended.notify_waiters();
         });
     }
 }

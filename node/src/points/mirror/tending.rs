@@ -23,7 +23,8 @@ use crate::ports::mirrors::{CopyId, GROUP_BYTES, Mount, Order, TRIAL_COPY};
 
 /// After this time without a link, the home moves its mirror to another host, if there is one.
 const GIVE_UP_AFTER: Duration = Duration::from_mins(5);
-const TASK_END_POLL: Duration = Duration::from_millis(50);
+/// How long the deletion of a copy waits for its task. The duty then tries again.
+const TASK_END_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn new_copy_id() -> CopyId {
     CopyId(Runtime::random_u64().max(TRIAL_COPY.0 + 1))
@@ -256,10 +257,9 @@ impl Points {
         }
 
         // The task would start the processes again.
-        self.mirrors.update(copy, |served| served.is_discarded = true);
-        while self.mirrors.served.lock().contains_key(&copy) {
-            Runtime::sleep(TASK_END_POLL).await;
-        }
+        Runtime::timeout(TASK_END_TIMEOUT, self.mirrors.end_task(copy))
+            .await
+            .map_err(|_| Failure::transient(format!("the task of the copy {copy} has not ended")))?;
         self.mirror_host()?.remove(copy).await?;
         self.local_copies().save(copy, None).await?;
         self.local_copies().set_fault(copy, None);
