@@ -3,8 +3,6 @@
 import pages
 import shop
 
-from checks import eventually
-
 HOSTS = 3
 DEPLOY = "docs/guides/deploy.md"
 TROUBLESHOOTING = "docs/guides/troubleshooting.md"
@@ -46,8 +44,8 @@ def check_deploy_and_update(reader):
 
 
 def check_healthy_fleet(reader):
+    shop.until_backed_up(reader, backups=2)
     reader.until("longshore health", "100 of 100")
-    eventually(lambda: "waits for the backup" not in reader.printed_by("longshore ls shop"))
     reader.follow(TROUBLESHOOTING)
     reader.follow(f"{MONITORING}#the-dashboard")
     reader.follow(f"{MONITORING}#report-a-bug")
@@ -71,7 +69,7 @@ def check_incident(reader):
         shop.until_lost(reader, "cedar")
         reader.until("longshore health", "It explains: nodes-away, volume-away\n")
 
-    shop.until_backed_up(reader)
+    shop.until_backed_up(reader, backups=3)
     reader.until("longshore health", "100 of 100")
     reader.follow(f"{MONITORING}#health", before={"# cedar is off": lose_cedar})
     reader.until("longshore events", "cedar does not respond")

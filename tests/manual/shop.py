@@ -24,9 +24,9 @@ def until_idle(reader):
     eventually(lambda: not any(job["running"] for job in reader.view("project inspect shop")["jobs"]))
 
 
-def until_backed_up(reader):
-    """Waits for the first backup, which the fleet takes by itself."""
-    reader.until("longshore point ls shop", "birch")
+def until_backed_up(reader, backups=1):
+    """The fleet takes a backup by itself, a moment after each deploy that has replaced the container."""
+    eventually(lambda: reader.printed_by("longshore point ls shop").count("birch") >= backups)
     until_idle(reader)
 
 

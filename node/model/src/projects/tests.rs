@@ -351,6 +351,20 @@ fn project_without_data_moves_as_a_whole_to_its_standby_in_order() {
 }
 
 #[test]
+fn backup_makes_a_deploy_wait_but_no_running_service() {
+    let mut fleet = Fleet::new(3);
+    let waiting_during_a_backup = |fleet: &Fleet| {
+        let info = ProjectInfo { has_job: true, ..fleet.info() };
+        Vec::from_iter(plan(&info, &fleet.hosts(), &fleet.seen(&info)).waits.into_keys())
+    };
+    fleet.deploy(vec![database("db:1")]);
+    assert_eq!(waiting_during_a_backup(&fleet), Vec::<String>::new());
+
+    fleet.begin(vec![database("db:2")]);
+    assert_eq!(waiting_during_a_backup(&fleet), ["db"]);
+}
+
+#[test]
 fn project_with_data_waits_for_its_host_also_after_its_removal() {
     let (mut fleet, services) = (Fleet::new(3), || vec![database("db:1"), service("web", "web:1", 1)]);
     fleet.deploy(services());

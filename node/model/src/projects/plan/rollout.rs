@@ -45,7 +45,11 @@ impl<'a> Planner<'a> {
         }
         let touches_volumes = service.uses_volumes() || lineup.old.iter().any(|old| old.run.uses_volumes());
         if self.has_data_job() && touches_volumes {
-            self.wait(service, "waits for the backup, restore, move or failover in progress".to_owned());
+            // A routine backup holds up nothing that simply runs on.
+            let is_running = !lineup.new.is_empty() && lineup.new.iter().all(Placed::is_up);
+            if !is_running || self.info.is_held || self.project.is_rolling_out() {
+                self.wait(service, "waits for the backup, restore, move or failover in progress".to_owned());
+            }
             return;
         }
         if self.project.has_completed(service, self.info.runs.iter()) {
