@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::cli::{Running, clean_environment};
+use crate::cli::{CommandOutput, Running, clean_environment};
 use crate::{binary, machine, tools};
 
 /// It only ends a suite that hangs. Each wait within a suite has its own limit.
@@ -20,5 +20,9 @@ pub fn run_suite(folder: &str, arguments: &[&str]) {
     }
     python.arg("-B").arg(binary::workspace().join("tests").join(folder).join("main.py"));
     python.arg(binary::longshore()).args(arguments);
-    Running::start(python).wait(SUITE_TIMEOUT).ok();
+    let ended = Running::start(python).wait(SUITE_TIMEOUT);
+
+    // The cause comes first, since a CI service may keep only the start of a long message.
+    let CommandOutput { command, code, stdout, stderr, .. } = ended;
+    assert!(code == 0, "exit code {code}\n--- stderr\n{stderr}--- stdout\n{stdout}---\n$ {command}");
 }
