@@ -59,9 +59,10 @@ pub(crate) struct Header {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) contents: Contents,
     pub(crate) doubt: Option<Doubt>,
-    /// The home has pledged in the version of `record`.
+    /// The home answers no flush without the mirror of `record`.
     pub(crate) has_pledged: bool,
-    /// The same, even if the home has released itself since.
+    /// It has pledged in the version of `record`, even if it has released itself since. A pledge
+    /// that has outlasted a change of the mode counts once the mirror has confirmed a flush.
     pub(crate) has_ever_pledged: bool,
     /// The mirror accepts no stream in the version of `record`.
     pub(crate) is_sealed: bool,

@@ -121,6 +121,13 @@ impl Record {
         self.image == other.image && self.version > other.version && self.term >= other.term && has_valid_ids
     }
 
+    /// Whether this record directly follows `other`, with nothing but another mode.
+    pub(crate) fn changes_only_the_mode_of(&self, other: &Self) -> bool {
+        let mut changed = *other;
+        let proposal = Proposal { version: other.version, change: Change::SetMode(self.mode) };
+        self.mode != other.mode && changed.apply(proposal).is_ok() && changed == *self
+    }
+
     /// Whether the fleet may promote the mirror without an operator.
     pub fn may_promote(&self) -> bool {
         mutant!("promote-a-stale-mirror" => return self.mode == Mode::Automatic);

@@ -158,8 +158,11 @@ impl Replica {
             return;
         }
         let is_new_version = record.version > old.record.version;
+        let mut keeps_the_pledge = false;
         if is_new_version {
-            self.home.iter_mut().for_each(Home::prepare_for_new_version);
+            if let Some(home) = &mut self.home {
+                keeps_the_pledge = home.prepare_for_new_version(&self.local, &record);
+            }
             self.stop_following(Refusal::Stranger);
         }
 
@@ -173,7 +176,7 @@ impl Replica {
                 header.doubt = Some(Doubt::SetBack);
             }
             if is_new_version {
-                header.has_pledged = false;
+                header.has_pledged = keeps_the_pledge;
                 header.has_ever_pledged = false;
                 header.is_sealed = false;
             }

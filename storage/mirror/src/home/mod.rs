@@ -209,23 +209,32 @@ impl Home {
         let header = local.header();
         let change = match (header.has_pledged, header.record.in_sync) {
             (true, _) if self.is_giving_up => Change::Behind,
-            (true, false) => Change::InSync,
+            (true, false) if header.has_ever_pledged => Change::InSync,
             (false, true) => Change::Behind,
-            (true, true) | (false, false) => return None,
+            (true, _) | (false, false) => return None,
         };
         Some(Proposal { version: header.record.version, change })
     }
 
-    /// Called before the header gets a new version of the record, which ends the pledge. The link
-    /// ends first, so that the mirror gets no write after a flush that it has not confirmed.
-    pub(crate) fn prepare_for_new_version(&mut self) {
+    /// Called before the header gets a new version of the record. The link ends first, so that the
+    /// mirror gets no write after a flush that it has not confirmed.
+    ///
+    /// Returns whether the pledge goes on. It outlasts only a change of the mode, which would
+    /// otherwise cost a catch-up, and so leave the mirror incomplete for a moment.
+    pub(crate) fn prepare_for_new_version(&mut self, local: &Local, record: &Record) -> bool {
         if self.session.take().is_some() {
             self.redial.hurry();
         }
+        let header = local.header();
+        if header.has_pledged && !self.is_giving_up && record.changes_only_the_mode_of(&header.record) {
+            return true;
+        }
+
         if std::mem::take(&mut self.is_giving_up) {
             self.redial.back_off();
         }
         self.stalled_ticks = 0;
+        false
     }
 
     /// Stops waiting for the mirror, or asks the log for that.

@@ -32,6 +32,25 @@ fn with_manual_failover_the_fleet_promotes_no_mirror() {
 }
 
 #[test]
+fn a_change_of_the_mode_leaves_the_mirror_whole_with_every_synced_write() {
+    for mode in [Mode::Manual, Mode::Automatic] {
+        let other = if mode == Mode::Manual { Mode::Automatic } else { Mode::Manual };
+        let mut fleet = Fleet::mirrored(mode);
+        fleet.commit([3]);
+        fleet.change(Change::SetMode(other)).unwrap();
+        fleet.write([4]);
+        let flush = fleet.begin_flush();
+        fleet.run_until(|fleet| {
+            assert_eq!(fleet[B].status().contents, Contents::Whole);
+            assert_eq!(fleet[A].status().progress, Progress::Mirrored);
+            fleet.is_answered(&flush) && fleet.is_in_sync()
+        });
+        assert_eq!(fleet[B].status().doubt, None);
+        fleet.assert_has_synced_writes(B);
+    }
+}
+
+#[test]
 fn a_late_in_sync_proposal_has_no_effect() {
     let mut fleet = Fleet::mirrored(Mode::Automatic);
     let late = Proposal { version: fleet.record.version, change: Change::InSync };
