@@ -10,6 +10,9 @@ from exec_clients import RETURN_LIMIT_S, Client, MariaDbRows, PostgresRows, Sqli
 from image_hosts import at_once, service
 from mirror_hosts import SILENCE
 
+# The suite `automatic` has the default, with which the fleet would be quicker than the test's commands.
+MIRRORED_BY_COMMAND = {"mirror": True, "failover": "manual"}
+
 
 def number_of(node):
     return int(node.removeprefix("p"))
@@ -28,7 +31,7 @@ class Project:
         self.name = name
         self.folder = hosts.files / name
         (self.folder / "uploads").mkdir(parents=True)
-        self.settings = {"mirror": True}
+        self.settings = dict(MIRRORED_BY_COMMAND)
         self.services = {"app": service(image=hosts.shell_image, volumes=["./uploads:/uploads", "/thumbnails"])}
         self.clients = [Client(self, place, Uploads("app", f"/{place}")) for place in ("uploads", "thumbnails")]
         # Hosts that its clients do not try.

@@ -5,7 +5,7 @@ import signal
 import time
 
 from checks import eventually, same, says
-from compose_project import Project, project_on
+from compose_project import MIRRORED_BY_COMMAND, Project, project_on
 from exec_clients import Client, Uploads
 from hosts import terminate
 
@@ -22,7 +22,7 @@ def mirrored_shop(hosts):
     shop = hosts.shop
     hosts.heal()
     if not shop.settings:
-        shop.settings = {"mirror": True}
+        shop.settings = dict(MIRRORED_BY_COMMAND)
         shop.up()
     shop.until_mirrored()
     return shop
@@ -46,7 +46,7 @@ def check_project_without_the_line_starts_no_mirror_process(hosts):
 
 def check_line_is_added_to_a_running_project(hosts):
     shop = hosts.shop
-    shop.settings = {"mirror": True}
+    shop.settings = dict(MIRRORED_BY_COMMAND)
     with shop.losing_nothing():
         began = time.monotonic()
         says(shop.up(), "experimental")

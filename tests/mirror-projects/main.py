@@ -23,7 +23,7 @@ def main():
     parser.add_argument("suite")
     parser.add_argument("checks", nargs="*", help="parts of their names (default: all)")
     parser.add_argument("--hosts", type=int, help="default: HOSTS of the suite")
-    parser.add_argument("--cuts", type=int, default=6, help="number of power cuts in the suite `cuts`")
+    parser.add_argument("--cuts", type=int, default=6, help="number of power cuts in the suites `cuts` and `automatic`")
     options = parser.parse_intermixed_args()
 
     seed = int(os.environ.setdefault("SEED", "1"))

@@ -23,7 +23,7 @@ pub(crate) const PROJECT: Table = &[
     (
         "failover",
         About(
-            "What happens when the host dies. A single value stands for `without_data`",
+            "What happens when the host dies. A single value stands for `without_data`, and `manual` also holds for a mirror",
             &TextOr(&Keys(FAILOVER)),
         ),
     ),
@@ -84,7 +84,12 @@ pub(crate) const FAILOVER: Table = &[
             "Start on the newest backup on another host, unless that loses more writes than this, such as `20m`. Takes effect with three hosts",
         ),
     ),
-    ("wait", text("How long that failover waits for a silent host, `10s` to `1h`. Default: `90s`")),
+    (
+        "wait",
+        text(
+            "How long a failover waits for a silent host, `10s` to `1h`. Default: `90s`, and `10s` while a mirror is in sync",
+        ),
+    ),
     ("standby", text("`warm`: another host keeps the volumes written. Default: `cold`")),
     (
         "without_data",

@@ -39,6 +39,8 @@ pub struct Protection {
     pub is_warm: Option<bool>,
     /// `failover` is a single value, which concerns only projects without data.
     pub has_plain_failover: bool,
+    /// That value is `manual`, which also holds for a mirror.
+    pub has_manual_failover: bool,
     pub is_mirrored: bool,
     pub mirror_bytes: Option<u64>,
     pub ttl_ms: Option<u64>,
@@ -172,6 +174,7 @@ pub(crate) fn protection(model: &Node) -> Result<Protection> {
         wait_ms: failover.parsed("wait", milliseconds)?,
         is_warm: failover.parsed("standby", is_warm)?,
         has_plain_failover: failover.is_text(),
+        has_manual_failover: failover.is_text() && failover_without_data(model)? == Failover::Manual,
         is_mirrored: is_mirrored(all.entry("mirror"))?,
         mirror_bytes: all.get("mirror").unwrap_or(&absent).parsed("size", mirror_size)?,
         ttl_ms: all.parsed("ttl", milliseconds)?,

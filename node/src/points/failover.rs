@@ -86,12 +86,18 @@ impl Attempt {
     /// Checks `--max-loss` again just before the switch. The old host, `home`, may have extended
     /// its lease since the job began, so its containers may have written for longer than expected.
     fn check_loss(&self, info: SessionInfo, home: NodeId) -> Result<(), Failure> {
-        let SessionInfo { session, now, .. } = info;
+        let SessionInfo { session, runs, now, .. } = info;
         let Some(failover) = &session.failover else { return Ok(()) };
         // `--max-loss` does not apply once an operator has asked for the failover.
         let is_by_operator = !*self.job.is_bounded;
-        if is_by_operator {
+        // The containers have stopped, so whatever the record says later changes nothing about this.
+        let is_lossless =
+            self.job.is_promotion() && session.lossless_mirror(&Vec::from_iter(&runs)).is_some();
+        if is_by_operator || is_lossless {
             return Ok(());
+        }
+        if self.job.is_promotion() && failover.allows_no_loss() {
+            return Err(Failure::lasting("the mirror has fallen behind"));
         }
 
         // A mirror is promoted only if it is newer than the newest point.

@@ -332,7 +332,10 @@ impl Points {
 
     /// Reports that a session with `--failover auto` would not fail over if its host were lost.
     fn hindered_failover(&self, examined: &Examined<'_>, session: &Session) -> Option<Finding> {
-        if examined.is_failing_over() {
+        // `mirror: true` promises no failover in a small fleet, and its own line has its state.
+        let is_only_for_a_mirror = session.failover.as_ref().is_some_and(|auto| auto.allows_no_loss());
+        let is_in_sync = session.whole_image(examined.runs).is_some_and(|image| image.record.in_sync);
+        if examined.is_failing_over() || (is_only_for_a_mirror && !(self.can_fail_over() && is_in_sync)) {
             return None;
         }
         let why = self.why_no_failover(examined, session)?;
@@ -412,30 +415,35 @@ impl Points {
     /// Why a session with `--failover auto` cannot fail over at present. `None`: it can, or it has
     /// no automatic failover.
     fn why_no_failover(&self, examined: &Examined<'_>, session: &Session) -> Option<String> {
-        session.failover.as_ref()?;
+        let auto = session.failover.as_ref()?;
         let Examined { runs, home, now, .. } = *examined;
         // `None`: the host runs the session without a lease, and a failover needs one.
         let armed_epoch = session.epoch_at(home);
         // The view needs no project, since no target host is chosen here.
         let point_to_restore = session.failover_point_from(&self.failover_view(None), runs, home, now);
+        let mirror = session.lossless_mirror(runs);
+        let is_in_sync = session.whole_image(runs).is_some_and(|image| image.mirror_in_sync().is_some());
+        let data = if mirror.is_some() { Ok(()) } else { point_to_restore.map(drop) };
 
-        let why = match (armed_epoch, point_to_restore) {
+        let why = match (armed_epoch, data) {
             (None, _) if !self.can_fail_over() => {
                 "that needs three hosts, and three replicas of each group".to_owned()
             }
+            (_, Err(_)) if auto.allows_no_loss() && !is_in_sync => "no mirror is in sync".to_owned(),
             (None, _) if !self.responds(home) => {
                 "it was suspended when the node stopped, or earlier, so that no write is lost".to_owned()
             }
             (None, _) if !self.leases.could_fail_over(&session.name, home) => {
                 format!("the other hosts have no majority without {}", self.name(home))
             }
+            (_, Err(_)) if auto.allows_no_loss() => "its mirror's host cannot take over yet".to_owned(),
             (_, Err(Stays::NoPoint)) => "its present data has no recovery point yet".to_owned(),
             (_, Err(Stays::LosesMoreThan(ms))) => format!("more than {} would be lost", in_words(ms)),
             (_, Err(Stays::TooOften)) => {
                 format!("it has had {FAILOVERS_MAX} within {}", in_words(FAILOVERS_WITHIN_MS))
             }
-            (None, Ok(_)) => format!("the guard of {} does not watch it", self.name(home)),
-            (Some(epoch), Ok(_)) => {
+            (None, Ok(())) => format!("the guard of {} does not watch it", self.name(home)),
+            (Some(epoch), Ok(())) => {
                 let last_data_job = session.ended.last()?;
                 let is_of_this_outage =
                     last_data_job.task == Task::AutoFailover { epoch } && !self.responds(home);

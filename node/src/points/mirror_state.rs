@@ -423,8 +423,6 @@ impl Situation {
 
 #[cfg(test)]
 mod tests {
-    use longshore_mirror::Mode;
-
     use super::*;
 
     const NOON_MS: u64 = 12 * 3_600_000;
@@ -449,6 +447,7 @@ mod tests {
             since: LogTime(0),
             since_ms: NOON_MS - 60_000,
             faults: [].into(),
+            is_spare: false.into(),
             superseded: None,
         };
         let facts = MirrorFacts {

@@ -173,7 +173,7 @@ impl Attempt {
         match self.job.step {
             Step::Capture => self.capture().await,
             // A move stops the containers as a part of taking its last point.
-            Step::Stop if self.job.task == Task::Move => self.capture().await,
+            Step::Stop if self.job.is_copying_move() => self.capture().await,
             // These two first have to get the point that they spread to its holders.
             Step::Spread if let Task::Fetch(wanted) = &self.job.task => Box::pin(self.fetch(wanted)).await,
             Step::Spread if self.job.task == Task::Save => Box::pin(self.save_generation()).await,

@@ -12,11 +12,13 @@ use super::failure::Failure;
 
 /// The systemd unit allows the whole stop 60 s, and a shutdown must not seem to hang.
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for the mirrored images on this host.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Points {
-    /// Prepares this node's shutdown. Suspends automatic failover for its sessions, and tells the
-    /// other nodes with leases not to count on it for the majority that a failover needs. Call it
-    /// while the node still takes part in all groups.
+    /// Prepares this node's shutdown. Suspends automatic failover for the sessions that stay here,
+    /// and tells the other nodes with leases not to count on it for the majority that a failover
+    /// needs. Call it while the node still takes part in all groups.
     pub(crate) async fn prepare_stop(self: &Arc<Self>) {
         let me = self.core.me;
         let mut lease_holders = self.leases.other_holders();
@@ -26,7 +28,14 @@ impl Points {
         }
         let telling =
             join_all(lease_holders.into_iter().map(|node| self.ask::<()>(node, Call::Stopping(me))));
-        let suspending = Runtime::timeout(SUSPEND_TIMEOUT, self.leases.suspend_for_a_stop());
+        let suspending = async {
+            Box::pin(self.leave_before_a_shutdown()).await;
+            let suspended = Runtime::timeout(SUSPEND_TIMEOUT, self.leases.suspend_for_a_stop()).await;
+            if matches!(suspended, Ok(Ok(()))) {
+                let _ = Runtime::timeout(RELEASE_TIMEOUT, Box::pin(self.release_homes())).await;
+            }
+            suspended
+        };
 
         let (suspended, _) = join(suspending, telling).await;
         if !matches!(suspended, Ok(Ok(()))) {
@@ -39,9 +48,10 @@ impl Points {
     }
 
     /// Disarms this node's sessions that would have no majority for a failover without `node`.
-    pub(super) async fn expect_stop_of(&self, node: NodeId) -> Result<(), Failure> {
+    pub(super) async fn expect_stop_of(self: &Arc<Self>, node: NodeId) -> Result<(), Failure> {
         self.leases.expect_stop_of(node).await?;
         self.expected.look();
+        let _ = Runtime::timeout(RELEASE_TIMEOUT, Box::pin(self.release_homes())).await;
         Ok(())
     }
 }

@@ -106,10 +106,10 @@ impl Points {
             // No container from outside the session may write to its volumes.
             check_strangers(info, &host.users(&info.volumes()).await?)?;
         }
-        // Only an undo and a failover to the mirror have no point.
+        // Only an undo, and a failover or a move to the mirror, have no point.
         let Some(point) = &restoration.point else {
             let info = present.as_ref().ok_or(SessionError::Unknown)?;
-            if restoration.task.is_failover() {
+            if restoration.task != Task::Undo {
                 return Box::pin(self.validate_promotion(info, images)).await;
             }
             return self.validate_undo(info, *restoration.generation).await;

@@ -162,7 +162,7 @@ impl Attempt {
         longshore_core::mutant!("switch-back-after-writes" => return self.stop_runs(StopFor::Switch).await.map(|_| true));
         // After a promotion, no point could prove that nothing was written.
         let has_left_a_point =
-            self.job.task == Task::Move || (self.job.task.is_failover() && !self.job.is_promotion());
+            self.job.is_copying_move() || (self.job.task.is_failover() && !self.job.is_promotion());
         // Plain containers have no project, and so no unfinished or failed deploy.
         let is_deployed = self.project_info().await?.is_none_or(|info| info.project.phase == Phase::Deployed);
         // A run with volumes has one container, with the index 0.

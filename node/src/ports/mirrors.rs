@@ -58,6 +58,9 @@ pub trait MirrorHost: Send + Sync + 'static {
 
     /// Returns when all that was written to the mounted image is synced.
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()>;
+
+    /// Whether the whole host is stopping, and not only the node.
+    fn is_shutting_down(&self) -> BoxFuture<'_, bool>;
 }
 
 /// A volume that is a folder in an image.

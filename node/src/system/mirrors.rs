@@ -16,7 +16,7 @@ use tokio::process::Command;
 
 use super::folders::Folders;
 use super::project_files::IMAGES_FOLDER;
-use crate::docker::BollardEngine;
+use crate::docker::{BollardEngine, BoxFuture};
 use crate::ports::mirrors::*;
 use crate::ports::proxy;
 
@@ -25,6 +25,7 @@ const LOG: &str = "mirror.log";
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// A keeper waits 30 s for the last user of its file system.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 /// Settings of a copy's unit. It must mount in the host's namespace, so nothing here may give it
 /// one of its own. At a shutdown it ends after the containers, and before the guard and the proxy.
@@ -273,5 +274,15 @@ impl MirrorHost for LocalMirrors {
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()> {
         let mount_point = self.folder(copy).join(server::MOUNT_POINT);
         Box::pin(blocking(move || Ok(rustix::fs::syncfs(File::open(mount_point)?)?)))
+    }
+
+    fn is_shutting_down(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            let mut command = Command::new("systemctl");
+            command.arg("is-system-running").stdin(Stdio::null()).kill_on_drop(true);
+            // The exit code is not 0 in this state.
+            let ended = Runtime::timeout(SYSTEMCTL_TIMEOUT, command.output()).await;
+            matches!(ended, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
+        })
     }
 }

@@ -88,6 +88,8 @@ fn facts_of(application: &Application, project: &Project) -> ProjectFacts {
         project.services.iter().filter(should_run).any(|service| !running.contains_key(&service.name));
     facts.unwritten = unwritten_folders(project);
     facts.max_loss_ms = copy.session().and_then(|session| Some(session.failover.as_ref()?.max_loss_ms));
+    let image = copy.session().and_then(|session| session.whole_image(&copy.stateful()));
+    facts.is_mirrored = image.is_some_and(|image| image.mirror_in_sync().is_some());
     facts
 }
 

@@ -186,8 +186,31 @@ impl<'a> Course<'a> {
             return Some(self.move_to(target?));
         }
         let SessionChange::Begin(request) = session.failover_change(self, &runs, now)? else { return None };
-        let is_held = request.source.as_ref()?.complete().any(|node| self.situation.can_serve(node));
+        let can_serve = |node| self.situation.can_serve(node);
+        let is_held = match &request.source {
+            Some(point) => point.complete().any(can_serve),
+            None => request.target.is_some_and(can_serve),
+        };
         is_held.then_some(*request)
+    }
+
+    /// The host that is left with a mirror of all volumes, which was in sync before the event.
+    pub(crate) fn surviving_mirror(&self) -> Option<NodeId> {
+        let copy = &self.application.copy;
+        let mirror = copy.session()?.whole_image(&copy.stateful())?.mirror_in_sync();
+        mirror.filter(|node| self.situation.can_serve(*node))
+    }
+
+    /// Whether its volumes have gone to the mirror, so that nothing was copied.
+    pub(crate) fn has_promoted(&self) -> bool {
+        self.target.is_some() && self.target == self.surviving_mirror()
+    }
+
+    /// What `project failover` asks for if a mirror is left.
+    pub(crate) fn promotion(&self) -> Option<JobRequest> {
+        let homes = self.comeback(None).homes(Waiver::AllPaths);
+        let mirror = self.surviving_mirror().filter(|node| homes.contains(node))?;
+        Some(request(Task::Failover { is_off: true }, None, Some(mirror)))
     }
 
     /// A move switches as the failover to a point of this very moment does.
@@ -283,13 +306,23 @@ impl<'a> Course<'a> {
                 Step::Verify => self.settle(),
                 _ => {}
             }
-            self.report(if step == Step::Switch {
-                Report::Switch(std::mem::take(&mut runs))
-            } else {
-                Report::Done
-            })?;
+            let report =
+                if step == Step::Switch { self.switch(std::mem::take(&mut runs)) } else { Report::Done };
+            self.report(report)?;
         }
         Ok(())
+    }
+
+    /// The report that ends the step `Switch`.
+    fn switch(&self, runs: Vec<RunPlan>) -> Report {
+        let promoting = self.copy.session().filter(|it| it.job.as_ref().is_some_and(DataJob::is_promotion));
+        let Some(image) = promoting.and_then(|session| session.present_image(&self.copy.stateful())) else {
+            return Report::Switch(runs);
+        };
+        Report::Promote {
+            runs,
+            seal: Seal { version: image.record.version, whole_until_ms: self.copy.unix_ms },
+        }
     }
 
     fn stage(&mut self, runs: &mut [RunPlan]) -> Result<(), SessionError> {

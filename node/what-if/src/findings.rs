@@ -171,13 +171,18 @@ impl Outcome<'_> {
             () if fleet.unguarded.contains(&home) => "a guard on its host: `systemctl start longshore-guard`",
             () => "another host that holds its recovery points, and can run it",
         };
-        let Some(session) = copy.session().filter(|it| it.failover.is_some()) else {
+        let Some((session, auto)) = copy.session().and_then(|it| Some((it, it.failover.as_ref()?))) else {
             return Some(("does not fail over by itself".to_owned(), lacks));
         };
+        if auto.allows_no_loss() && self.course.surviving_mirror().is_none() {
+            let what = "does not fail over: no host that is left has a mirror in sync";
+            return Some((what.to_owned(), "a mirror in sync; see `longshore status`"));
+        }
         let why = match session.failover_point_from(&self.course, &copy.stateful(), home, copy.at.time) {
             _ if session.epoch_at(home).is_none() => {
                 "automatic failover is suspended; see `longshore status`".to_owned()
             }
+            _ if auto.allows_no_loss() => "its mirror's host cannot run it".to_owned(),
             Err(Stays::NoPoint) => "its present data has no recovery point".to_owned(),
             Err(Stays::LosesMoreThan(ms)) => format!("more than {} would be lost", in_words(ms)),
             Err(Stays::TooOften) => {

@@ -161,6 +161,13 @@ impl Outcome<'_> {
         let (Course { situation, application, .. }, name) = (&self.course, &self.view.name);
         situation.lost_groups.is_empty().then_some(())?;
         let returns = |outcome: Outcome<'_>| outcome.view.comeback != Comeback::WhenYouAct;
+        if let Some(promotion) = self.course.promotion() {
+            let mut course = Course::new(situation, application);
+            course.restore(promotion);
+            let waiver = if course.comeback(None).needs_waiver() { " --without-paths" } else { "" };
+            return returns(Outcome::after(course))
+                .then(|| format!("longshore project failover {name} --confirmed-off{waiver}"));
+        }
         if let Some(point) = self.surviving_point() {
             let mut course = Course::new(situation, application);
             course.restore(course.fail_over_to(point)?);

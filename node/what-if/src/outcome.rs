@@ -7,6 +7,7 @@ use longshore_api::what_if::words::listed;
 use longshore_core::{GroupId, NodeId};
 use longshore_model::comeback::{Lack, LackKind};
 use longshore_model::container::Protocol;
+use longshore_model::operations::Kept;
 use longshore_model::projects::{Pin, Project};
 use longshore_model::sessions::{Point, WAIT_MS, WAIT_USUAL_MS};
 
@@ -104,8 +105,18 @@ impl<'a> Outcome<'a> {
         }
     }
 
+    /// Whether the fleet has failed over to a mirror that has every synced write.
+    fn is_lossless(&self) -> bool {
+        let copy = &self.course.application.copy;
+        let mirror = copy.session().and_then(|session| session.lossless_mirror(&copy.stateful()));
+        mirror.is_some() && self.course.has_promoted()
+    }
+
     /// Whether the event can come so late after a point that `--max-loss` forbids the failover.
     fn may_be_too_old(&self) -> bool {
+        if self.is_lossless() {
+            return false;
+        }
         let Course { situation, application, target, .. } = self.course;
         let home = application.home().filter(|it| target.is_some() && !situation.is_left(*it));
         let home = home.filter(|it| !situation.fleet.silent.contains(it));
@@ -156,7 +167,7 @@ impl<'a> Outcome<'a> {
         let later_ms = match (situation.kind, application.copy.session().zip(application.home())) {
             (WhatIfEvent::Dies, _) => 0,
             // The old containers write until their lease ends.
-            (WhatIfEvent::Cut, Some((session, home))) if target.is_some() => {
+            (WhatIfEvent::Cut, Some((session, home))) if target.is_some() && !self.is_lossless() => {
                 situation.fleet.term(session, home).stop_ms()
             }
             _ => return,
@@ -166,7 +177,12 @@ impl<'a> Outcome<'a> {
         let offsite = copy.session().and_then(|it| it.backup.copy.as_ref()).filter(|it| it.has_data);
         let saved = point.map(|it| (it.taken, it.unix_ms)).or(offsite.map(|it| (it.taken, it.unix_ms)));
         let (mut all, mut in_points) = (BTreeSet::new(), BTreeSet::new());
-        for run in copy.stateful().into_iter().filter(|run| run.wanted().any(|(_, it)| is_lost(&it.node))) {
+        // A failover that passes the mirror over loses what the point lacks.
+        let is_mirrored = situation.kind == WhatIfEvent::Dies
+            && self.course.surviving_mirror().is_some()
+            && (target.is_none() || self.course.has_promoted());
+        let is_lost_run = |run: &&Kept| !is_mirrored && run.wanted().any(|(_, it)| is_lost(&it.node));
+        for run in copy.stateful().into_iter().filter(is_lost_run) {
             for name in
                 run.volumes().into_iter().map(|name| copy.session().map_or(name, |it| it.given_name(name)))
             {
@@ -315,6 +331,12 @@ impl<'a> Outcome<'a> {
         let term = situation.fleet.term(application.copy.session()?, home);
         let wait_ms = term.wait_ms;
         let name = &self.view.name;
+        if self.is_lossless() {
+            return Some(format!(
+                "{name} waits {} s for its host, and then starts on its mirror with every synced write.",
+                wait_ms / 1_000
+            ));
+        }
         let mut waits = format!(
             "{name} waits {} s for its host, so only a longer trouble loses writes.",
             wait_ms / 1_000

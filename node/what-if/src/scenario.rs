@@ -46,7 +46,9 @@ fn kind_of(it: &Application) -> String {
     let (has_data, has_web) = (!it.copy.stateful().is_empty(), any(&|it| it.is_spread(services)));
     let has_worker = any(&|it| it.has_replicas() && it.pins().is_empty() && !it.is_spread(services));
     let every_ms = session.and_then(|it| it.policy).filter(|_| has_data).map(|it| it.every_ms);
-    let protection = match every_ms.zip(session.and_then(|it| it.failover.as_ref())) {
+    // The scenarios have no mirrors.
+    let failover = session.and_then(|it| it.failover.as_ref()).filter(|auto| !auto.allows_no_loss());
+    let protection = match every_ms.zip(failover) {
         // The schedule is shortened, and the lease is not.
         Some((every_ms, auto)) => {
             let ms =

@@ -55,6 +55,9 @@ impl Application {
 impl Course<'_> {
     /// What the target of its volumes must write.
     pub(crate) fn restored_bytes(&self) -> u64 {
+        if self.has_promoted() {
+            return 0;
+        }
         let Some((session, target)) = self.application.copy.session().zip(self.target) else { return 0 };
         session.newest().map_or(0, |it| it.bytes).saturating_sub(session.warm_bytes(target))
     }
@@ -63,7 +66,7 @@ impl Course<'_> {
     fn restore_ms(&self, session: &Session) -> [u64; 2] {
         let [least, most] = SPEEDS.map(|speed| self.restored_bytes() / speed);
         let last = session.ended.iter().rfind(|it| it.task == Task::Restore && it.error.is_none());
-        match last.filter(|_| session.backup.warm.is_none()) {
+        match last.filter(|_| session.backup.warm.is_none() && !self.has_promoted()) {
             Some(last) => [least.min(last.took_ms / 2), most.max(last.took_ms)],
             None => [least, most],
         }

@@ -1,7 +1,8 @@
 //! Checks a project with `mirror: true` whose databases write all the time. The rules:
 //!
 //! - No volume loses an acknowledged write, and no container starts on an empty or stale stand-in.
-//! - Only a restore, an undo and a failover leave acknowledged writes behind.
+//! - Only a restore, an undo and a failover leave acknowledged writes behind. A failover that the
+//!   fleet begins by itself does so only with `max_loss`.
 //! - A promotion keeps each write that the home has acknowledged under its pledge.
 //! - The fleet reports what a failover has left behind as set aside, and it stays readable.
 //! - An incomplete or doubted copy is never promoted.
@@ -51,6 +52,8 @@ struct Ledger {
 struct Licence {
     command: Option<Command>,
     has_max_loss: bool,
+    /// During the command, the operator has said that the home is off.
+    has_declared_off: bool,
     /// These may start their old containers when they return.
     declared_off: BTreeSet<HostId>,
 }
@@ -68,15 +71,11 @@ pub struct Mirrored {
 impl Licence {
     fn allows_failover(&self) -> bool {
         use Command::*;
-        let loses_the_home = |command| {
-            matches!(command, KillHome | KillLonelyHome | KillHomeDuringCatchUp | KillHomeOfDoubtedMirror)
-                || matches!(command, CutOffHome | DeleteHome | MountHome)
-        };
         let is_failover = |command| {
             matches!(command, Failover | FailoverToASlowMirror | FailoverWithoutLink | AbandonFailover)
+                || matches!(command, DeleteHome | MountHome)
         };
-        self.has_max_loss
-            || self.command.is_some_and(|command| is_failover(command) || loses_the_home(command))
+        self.has_max_loss || self.has_declared_off || self.command.is_some_and(is_failover)
     }
 }
 
@@ -236,11 +235,17 @@ impl Mirrored {
                     ledger.since_backup = BTreeSet::from_iter(ledger.last_acknowledged());
                 }
             }
-            MirroredEvent::Ended => self.licence.command = None,
+            MirroredEvent::Ended => {
+                self.licence.command = None;
+                self.licence.has_declared_off = false;
+            }
             MirroredEvent::ChosePoint => {
                 self.ledgers.values_mut().for_each(|ledger| ledger.in_point.clone_from(&ledger.since_backup));
             }
-            MirroredEvent::DeclaredOff(host) => self.licence.declared_off.extend([host]),
+            MirroredEvent::DeclaredOff(host) => {
+                self.licence.has_declared_off = true;
+                self.licence.declared_off.insert(*host);
+            }
             MirroredEvent::Forfeited(host) => {
                 let volumes = self.ledgers.values_mut().flat_map(|ledger| &mut ledger.volumes);
                 volumes.for_each(|(place, volume)| volume.is_forfeited |= place.host == *host);

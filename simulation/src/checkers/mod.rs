@@ -109,7 +109,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Checker>> {
     }
     if let Some(load) = &plan.load.mirrored {
         return vec![
-            Box::new(mirrored::Mirrored::new(load.has_max_loss)),
+            Box::new(mirrored::Mirrored::new(load.failover == crate::plan::mirrored::Failover::MaxLoss)),
             Box::new(raft::States::new()),
             Box::new(tasks::Tasks::default()),
         ];

@@ -581,4 +581,6 @@ pub const MUTANTS: &[Mutant] = &[
     mirrored::REPLACE_THE_MIRROR_OF_A_LOST_HOME,
     mirrored::KEEP_A_DEAD_MOUNT,
     mirrored::NEVER_LIFT_A_SEAL,
+    mirrored::FAIL_OVER_IN_THE_MANUAL_MODE,
+    mirrored::SWAP_WITH_A_STALE_MIRROR,
 ];

@@ -47,3 +47,24 @@ pub(super) const NEVER_LIFT_A_SEAL: Mutant = Mutant {
     exposed_by: "A failover to a mirror that is behind fails between the seal and the switch.",
     profiles: &[Profile::MirroredProjects],
 };
+
+pub(super) const FAIL_OVER_IN_THE_MANUAL_MODE: Mutant = Mutant {
+    name: "fail-over-in-the-manual-mode",
+    description: "the fleet promotes the mirror of a home that can go on alone",
+    class: BugClass::DataLeftBehind,
+    plant: InjectionPoint::Hook(&[
+        "node/model/src/sessions/mirror_takeover.rs",
+        "node/src/points/mirror/modes.rs",
+    ]),
+    exposed_by: "The home is cut off, and acknowledges writes until its lease ends.",
+    profiles: &[Profile::MirroredProjects],
+};
+
+pub(super) const SWAP_WITH_A_STALE_MIRROR: Mutant = Mutant {
+    name: "swap-with-a-stale-mirror",
+    description: "a move to the mirror goes on although that has fallen behind",
+    class: BugClass::DataLeftBehind,
+    plant: InjectionPoint::Hook(&["node/model/src/sessions/mirror_changes.rs"]),
+    exposed_by: "The home loses its link to the mirror just before a move.",
+    profiles: &[Profile::MirroredProjects],
+};

@@ -36,10 +36,16 @@ pub enum Command {
     Restore,
     Undo,
     Move,
+    /// A move just after the home has lost its link to the mirror.
+    MoveWithoutLink,
     /// `down`, and `up`.
     Down,
     /// `down --volumes`, and `up`.
     DeleteData,
+    /// The home shuts down in order, and boots.
+    RebootHome,
+    /// All hosts do so at the same time.
+    RebootAll,
     /// `project failover` while the home runs.
     Failover,
     /// The same while the mirror's process takes a second for each answer.
@@ -48,7 +54,7 @@ pub enum Command {
     FailoverWithoutLink,
     /// The same, but the failover fails after it has sealed the mirror.
     AbandonFailover,
-    /// The home loses power, and stays off. With `max_loss`, the operator only waits.
+    /// The home loses power, and stays off. With automatic failover, the operator first waits.
     KillHome,
     /// Before that, the home has gone on alone, and its node could not report it.
     KillLonelyHome,

@@ -13,12 +13,23 @@ pub(super) const FAULT_MS: u64 = 40_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MirroredLoad {
-    /// The compose file asks for automatic failover.
-    pub has_max_loss: bool,
+    pub failover: Failover,
     /// They follow a deploy without the line.
     pub commands: Vec<Command>,
     /// They come one after the other, and end with the fault phase.
     pub troubles: Vec<CopyTrouble>,
+}
+
+/// What the compose file says about failover, besides `mirror: true`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Failover {
+    /// Nothing, so a mirror in sync takes over by itself.
+    #[default]
+    Lossless,
+    Manual,
+    /// A point may take over too.
+    MaxLoss,
 }
 
 /// A fault of the copies on one host.
@@ -74,13 +85,13 @@ const SEQUENCES: [&[Command]; 28] = {
         &[RemoveLine, Move, AddLine],
         &[AddVolume],
         &[AddVolume, Failover],
-        &[Update],
+        &[Update, RebootHome],
         &[Backup, Restore],
         &[Backup, Restore, Undo],
         &[Backup, Failover, Restore],
-        &[Move],
+        &[Move, MoveWithoutLink],
         &[Move, Undo],
-        &[Down],
+        &[Down, RebootAll],
         &[FailoverToASlowMirror, Failover],
         &[Failover, Undo],
         &[FailoverWithoutLink],
@@ -147,6 +158,13 @@ pub(super) fn draw(plan: &mut Plan) {
         plan.faults.clear();
     }
     let troubles = if has_faults { troubles(plan) } else { Vec::new() };
-    plan.load.mirrored = Some(MirroredLoad { has_max_loss, commands, troubles });
+    let failover = if has_max_loss {
+        Failover::MaxLoss
+    } else if dice.percent(40) {
+        Failover::Manual
+    } else {
+        Failover::Lossless
+    };
+    plan.load.mirrored = Some(MirroredLoad { failover, commands, troubles });
     plan.fleet.ring = Some(UNUSED_RING);
 }

@@ -1,10 +1,14 @@
 //! What the operator of a mirrored project can see and do outside the API.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::World;
 use crate::engine::{HostEngine, mirrors};
 use crate::plan::{HostId, Hosts, Rule, Verdict};
+use crate::runtime::sleep_global;
+
+const STOP_POLL: Duration = Duration::from_millis(100);
 
 fn cut_of(id: HostId) -> String {
     format!("cut of h{id}")
@@ -27,6 +31,21 @@ impl World {
     pub(crate) fn kill_node(self: &Arc<Self>, id: HostId) {
         self.host_mut(id, |host| host.is_dead = true);
         self.kill(id, false);
+    }
+
+    /// Stops a host's node as systemd does at a shutdown. The host is then off until
+    /// [`Self::revive`].
+    pub(crate) async fn shut_down_host(self: &Arc<Self>, id: HostId) {
+        self.engine(id).set_shutting_down(true);
+        self.host_mut(id, |host| {
+            host.is_dead = true;
+            host.process.iter().for_each(|process| process.shutdown.cancel());
+        });
+        while self.host_mut(id, |host| host.is_running()) {
+            sleep_global(STOP_POLL).await;
+        }
+        self.kill_for_good(id);
+        self.engine(id).set_shutting_down(false);
     }
 
     pub(crate) fn revive(self: &Arc<Self>, id: HostId) {

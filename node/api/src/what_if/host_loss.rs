@@ -15,6 +15,8 @@ pub struct ProjectFacts {
     /// Its folders that become data with their first write.
     pub unwritten: Vec<String>,
     pub max_loss_ms: Option<u64>,
+    /// Its mirror is in sync.
+    pub is_mirrored: bool,
 }
 
 /// `forecast`: that of the death of the project's host.
@@ -30,7 +32,7 @@ pub fn host_loss(forecast: &Forecast, project: &str, facts: &ProjectFacts) -> Ho
     let line = format!(
         "If {host} dies: {project} {}, and {}{}",
         outage(view, &host, facts),
-        loss(view, &facts.unwritten),
+        loss(view, facts),
         way_back(forecast, view).map(|command| format!("; then run `{command}`")).unwrap_or_default()
     );
     HostLoss { project: project.to_owned(), host, line, brief: brief(view, facts) }
@@ -55,15 +57,19 @@ fn outage(view: &ProjectForecast, host: &str, facts: &ProjectFacts) -> String {
     }
 }
 
-fn loss(view: &ProjectForecast, unwritten: &[String]) -> String {
+fn loss(view: &ProjectForecast, facts: &ProjectFacts) -> String {
+    let unwritten = &facts.unwritten;
+    let nothing = if facts.is_mirrored { "no synced write" } else { "nothing" };
     if !view.loses_all.is_empty() {
         return format!("no other host has a backup of {}", listed(&view.loses_all));
     }
     match (view.loss_max_ms, view.loss_ms) {
         (Some(most_ms), _) => format!("loses at most {} of writes", at_most(most_ms)),
         (None, Some(ms)) => format!("loses all writes since its last backup, which is {} old", at_most(ms)),
-        (None, None) if unwritten.is_empty() => "loses nothing".to_owned(),
-        (None, None) => format!("loses nothing; that changes with its first write to {}", listed(unwritten)),
+        (None, None) if unwritten.is_empty() => format!("loses {nothing}"),
+        (None, None) => {
+            format!("loses {nothing}; that changes with its first write to {}", listed(unwritten))
+        }
     }
 }
 

@@ -22,7 +22,7 @@ impl Session {
             return;
         }
 
-        let is_move = data_job.task == Task::Move;
+        let is_move = data_job.is_copying_move();
         let point_ms = data_job.source.as_ref().map_or(0, |point| point.unix_ms);
         // A move takes its point after the containers have stopped. The point's time comes from the
         // old host's clock, as do the modification times of the user's files there.

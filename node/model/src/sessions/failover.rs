@@ -15,6 +15,7 @@ use longshore_core::{FormatLevel, NodeId};
 
 use super::command::{SessionError, SessionReply, home_of, invalid};
 use super::job::{EndedJob, JobId, Step, Task};
+use super::mirror_takeover::NO_LOSS_MS;
 use super::point::{Point, PointId};
 use super::record::{AutoFailover, Session};
 use super::table::{Context, Replied, Stored};
@@ -134,6 +135,12 @@ impl Session {
     /// Whether no failover could begin, now or after the next point. A lease would then only let
     /// trouble on other hosts stop the containers.
     pub fn is_stuck_at_home(&self, runs: &[&Kept], now: LogTime) -> bool {
+        if self.lossless_mirror(runs).is_some() {
+            return false;
+        }
+        if self.failover.as_ref().is_some_and(AutoFailover::allows_no_loss) {
+            return true;
+        }
         let points_fail = self.last_attempt.as_ref().is_some_and(|last| last.error.is_some());
         match self.failover_point(runs, now, now) {
             Ok(_) => false,
@@ -195,7 +202,9 @@ impl Session {
             // A move or a promotion discards nothing that a point has, so all points stay usable.
             Task::Move => {}
             Task::Failover { .. } if data_job.is_promotion() => {}
-            Task::AutoFailover { .. } if has_restored_newest || data_job.is_promotion() => {
+            // Only a new mirror in sync allows the next one, so these need no limit.
+            Task::AutoFailover { .. } if data_job.is_promotion() => self.last_attempt = None,
+            Task::AutoFailover { .. } if has_restored_newest => {
                 // Counts this failover, for the limit on failovers in a row.
                 let surplus = auto.happened.len().saturating_sub(FAILOVERS_MAX - 1);
                 auto.happened.drain(..surplus);
@@ -222,7 +231,7 @@ impl Stored {
             session.failover = None;
             return Ok(SessionReply::Done);
         };
-        if session.policy.is_none() {
+        if session.policy.is_none() && max_loss_ms != NO_LOSS_MS {
             return Err(invalid("automatic failover needs a schedule of recovery points"));
         }
 

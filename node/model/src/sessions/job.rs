@@ -108,6 +108,8 @@ pub struct DataJob {
     /// It is a move on the same host, which brings volumes into a mirrored image or out of one.
     /// Since release 0.30.0.
     pub is_conversion: Added<bool, 3>,
+    /// It is a move to the mirror, which copies nothing. Since release 0.30.0.
+    pub is_swap: Added<bool, 4>,
     /// The fleet has chosen the target, and may choose another one.
     pub may_retarget: bool,
     /// The point that is restored. For a new point: the one whose packs it may share.
@@ -214,9 +216,14 @@ impl DataJob {
         self.may_retarget && has_changed_nothing && !has_only_one_target
     }
 
-    /// Whether it is a failover to the mirror. That needs no point.
+    /// Whether it is a failover or a move to the mirror. That needs no point.
     pub fn is_promotion(&self) -> bool {
-        self.task.is_failover() && self.source.is_none()
+        *self.is_swap || (self.task.is_failover() && self.source.is_none())
+    }
+
+    /// Whether it is a move that copies the data by way of a point.
+    pub fn is_copying_move(&self) -> bool {
+        self.task == Task::Move && !*self.is_swap
     }
 
     /// Whether its switch keeps the present data and state, and returns to no earlier time.

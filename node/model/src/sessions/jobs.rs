@@ -67,6 +67,7 @@ impl Stored {
         let version = session.version.max(1);
         let chosen = self.choose_generation(&request.task, generation, now);
         let Route { source, target } = self.route(&request, home, chosen, context)?;
+        let is_swap = request.task == Task::Move && session.swap_target(&runs) == Some(target);
 
         // Nothing is refused from here on.
         self.session.generations.chosen =
@@ -81,9 +82,10 @@ impl Stored {
         }
         self.session.job = Some(DataJob {
             id: context.id,
-            step: request.task.steps()[0],
+            step: if is_swap { Step::Validate } else { request.task.steps()[0] },
             holds_runs: request.task.holds_throughout(),
             is_conversion: request.is_conversion().into(),
+            is_swap: is_swap.into(),
             task: request.task,
             began: now,
             runs: runs.iter().map(|run| run.run).collect(),
@@ -92,7 +94,7 @@ impl Stored {
             target,
             is_bounded: request.is_bounded,
             may_retarget: request.may_retarget,
-            source,
+            source: if is_swap { None } else { source },
             draft: None,
             token: 0,
             failures: 0,
@@ -258,7 +260,7 @@ impl Stored {
             return Err(SessionError::Outdated);
         }
 
-        let is_move = data_job.task == Task::Move;
+        let is_move = data_job.is_copying_move();
         let is_promotion = data_job.is_promotion();
         match (data_job.step, report) {
             // Reports during a step.
@@ -406,7 +408,11 @@ impl Stored {
         let Some(data_job) = &mut self.session.job else { return };
         let mut later_steps =
             data_job.task.steps().iter().copied().skip_while(|step| *step != data_job.step).skip(1);
-        let is_needed = |step: &Step| !matches!(step, Step::Stop | Step::CatchUp) || data_job.needs_stop();
+        let is_needed = |step: &Step| match step {
+            Step::Stop => data_job.needs_stop(),
+            Step::CatchUp => data_job.needs_stop() && !*data_job.is_swap,
+            _ => true,
+        };
         let Some(next) = later_steps.find(is_needed) else { return self.end(context.now, None) };
 
         data_job.step = next;

@@ -83,8 +83,9 @@ impl Session {
         if self.ended.iter().any(has_failed) {
             return None;
         }
-        let runs = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
-        fleet.targets_from(self, &runs, self.newest(), home).first().copied()
+        let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
+        let targets = fleet.targets_from(self, &plans, self.newest(), home);
+        self.swap_target(runs).filter(|mirror| targets.contains(mirror)).or(targets.first().copied())
     }
 
     /// What the leader should propose now: to begin an automatic failover, to cancel a job that is
@@ -106,7 +107,13 @@ impl Session {
         {
             let is_needed = lease.is_some_and(|lease| lease.epoch == *epoch);
             // Only a failover that no operator has asked for (`is_bounded`) yields to newer data.
-            let is_overtaken = awaits_newer_data && *data_job.is_bounded;
+            // That may also be a mirror whose host has returned during the wait.
+            let can_promote = || {
+                let request = home.and_then(|home| self.failover_request(fleet, runs, home, *epoch, now));
+                self.lossless_mirror(runs).is_some() && request.is_some_and(|request| request.is_promotion())
+            };
+            let is_overtaken =
+                *data_job.is_bounded && (awaits_newer_data || (!data_job.is_promotion() && can_promote()));
             if is_needed && !is_overtaken {
                 return None;
             }
@@ -154,12 +161,15 @@ impl Session {
         epoch: u64,
         now: LogTime,
     ) -> Option<JobRequest> {
-        let newest = self.failover_point_from(fleet, runs, home, now).ok()?;
+        let newest = self.failover_point_from(fleet, runs, home, now).ok();
         // Writes that an earlier failover has set aside may be newer than the newest point.
-        let point = self.newest_saved().unwrap_or_else(|| newest.clone());
+        let point = newest.map(|newest| self.newest_saved().unwrap_or_else(|| newest.clone()));
+        // A mirror that may lack the last writes needs the same allowance as a point.
+        let mirror = match point {
+            Some(_) => self.whole_image(runs).and_then(MirroredImage::mirror_in_sync),
+            None => Some(self.lossless_mirror(runs)?),
+        };
         let task = Task::AutoFailover { epoch };
-        let mirror =
-            self.whole_image(runs).filter(|image| image.record.in_sync).and_then(MirroredImage::mirror);
         let runs = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
 
         // A failover that was called off as not needed does not count as a failure.
@@ -173,18 +183,19 @@ impl Session {
             return None;
         }
 
-        // The mirror has later writes than any point. Its node checks that, and if the job fails,
-        // the next one takes the point.
-        let mirror = mirror.filter(|node| failed.iter().all(|ended| ended.target != *node));
-        let targets = fleet.targets_from(self, &runs, Some(&point), home);
-        let mirror = mirror.filter(|node| targets.contains(node));
+        // The mirror has later writes than any point. If its job fails, the next one takes the
+        // point, if there is one.
+        let is_untried = |node: &NodeId| failed.iter().all(|ended| ended.target != *node);
+        let targets = fleet.targets_from(self, &runs, point.as_ref(), home);
+        let mirror = mirror.filter(|node| targets.contains(node) && (point.is_none() || is_untried(node)));
         // Prefer a target on which this failover has not failed (`None` sorts first), or else has
         // failed the longest ago.
         let last_try = |node: &NodeId| failed.iter().rposition(|ended| ended.target == *node);
+        let source = if mirror.is_some() { None } else { Some(point?) };
         let target = mirror.or_else(|| targets.into_iter().min_by_key(last_try))?;
         Some(JobRequest {
             task,
-            source: mirror.is_none().then_some(point),
+            source,
             target: Some(target),
             // `--max-loss` applies. Releases before 0.16.0 lack this field.
             is_bounded: (fleet.level() >= FormatLevel::V0_16).into(),

@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
-pub use longshore_mirror::{Change as RecordChange, CopyId as ImageCopyId, Member, Proposal, Record};
+pub use longshore_mirror::{Change as RecordChange, CopyId as ImageCopyId, Member, Mode, Proposal, Record};
 
 use super::record::Session;
+use crate::added::Added;
 use crate::operations::Kept;
 
 /// The most that `size` can reserve.
@@ -54,6 +55,8 @@ pub struct MirroredImage {
     pub since_ms: u64,
     /// What keeps the home from serving its copy, and other nodes from being the mirror.
     pub faults: BTreeMap<NodeId, (CopyFault, LogTime)>,
+    /// The fleet has promoted its mirror without a loss, so it expires early.
+    pub is_spare: Added<bool, 2>,
     /// Its mirror was promoted, and its host has yet to tell whether it went on alone.
     pub superseded: Option<Superseded>,
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
-use longshore_mirror::Mode;
 
 use super::command::{SessionError, SessionReply, invalid};
 use super::job::{DataJob, Step};
@@ -28,6 +27,7 @@ impl MirroredImage {
             since: context.now,
             since_ms: context.unix_ms,
             faults: BTreeMap::new(),
+            is_spare: false.into(),
             superseded: None,
         }
     }
@@ -102,8 +102,10 @@ impl Session {
                 if let Some(superseded) = image.superseded.take()
                     && has_own_writes
                 {
+                    *image.is_spare = false;
                     self.set_aside_after_promotion(node, superseded);
                 }
+                self.expire_spare_images(context.now);
             }
             MirrorChange::Forget(copy) => self.mirroring.discarded.retain(|old| old.member.copy != copy),
         }
@@ -119,8 +121,10 @@ impl Session {
         let promotion = self.job.as_ref().filter(|job| job.is_promotion() && job.step != Step::Verify);
         match proposal.change {
             RecordChange::Promote { .. } => return Err(invalid("only a failover promotes a mirror")),
-            // The job needs this very mirror.
-            RecordChange::SetMirror(_) if promotion.is_some() => return Err(SessionError::Busy),
+            // The job needs this very mirror, and needs it in sync.
+            RecordChange::SetMirror(_) | RecordChange::SetMode(_) if promotion.is_some() => {
+                return Err(SessionError::Busy);
+            }
             // The home takes a sealed mirror for a lost one, and a new version would lift the seal.
             _ if promotion.is_some_and(|job| job.step == Step::Switch) => return Err(SessionError::Busy),
             _ => {}
@@ -155,6 +159,9 @@ impl Session {
             self.mirroring.failed_conversion =
                 error.map(|error| FailedConversion { error: error.clone(), ended: now, was_disruptive });
         }
+
+        self.keep_needed_images(job, error.is_some());
+        self.expire_spare_images(now);
 
         // Planted bug: the mirror of an abandoned promotion stays sealed.
         longshore_core::mutant!("never-lift-a-seal" => return);
@@ -256,6 +263,13 @@ impl Stored {
         }
         let old_home = old.home();
         let may_be_lossless = old.record.in_sync && !lacks_a_volume;
+        if *job.is_swap && !may_be_lossless {
+            // Planted bug: a move goes on although its mirror has fallen behind.
+            longshore_core::mutant!("swap-with-a-stale-mirror" => return self.switch_to(context, runs, left_record, promoted));
+            return Err(invalid("the mirror has fallen behind"));
+        }
+        // An operator's failover may mistrust the old home, whose image then stays as long as usual.
+        let is_spare = may_be_lossless && (*job.is_swap || *job.is_bounded);
         // The home has then stopped the containers, and has reported a mirror that lacks a write.
         let has_stopped = job.needs_stop();
         let promotion = Superseded {
@@ -265,17 +279,33 @@ impl Stored {
             switched_ms: context.unix_ms,
         };
 
-        self.switch(context, runs)?;
+        self.switch_to(context, runs, left_record, promoted)?;
 
         let session = &mut self.session;
         let left = session.mirroring.image_mut(left_record.home.copy)?;
-        left.record = left_record;
+        left.since = context.now;
+        left.since_ms = context.unix_ms;
+        *left.is_spare = is_spare;
         // With manual failover, a home that is cut off goes on alone, and the log does not know.
         left.superseded = (may_be_lossless && !has_stopped).then_some(promotion);
-        session.mirroring.images.push(promoted);
         if !may_be_lossless {
             session.set_aside_after_promotion(old_home, promotion);
         }
+        Ok(())
+    }
+
+    /// Switches to the image `promoted`, and gives the image of the old home the record `left`.
+    fn switch_to(
+        &mut self,
+        context: &mut Context<'_>,
+        runs: Vec<RunPlan>,
+        left: Record,
+        promoted: MirroredImage,
+    ) -> Result<(), SessionError> {
+        self.switch(context, runs)?;
+        let mirroring = &mut self.session.mirroring;
+        mirroring.image_mut(left.home.copy)?.record = left;
+        mirroring.images.push(promoted);
         Ok(())
     }
 }

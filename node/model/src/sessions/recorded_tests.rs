@@ -73,6 +73,7 @@ fn session() -> Session {
         task: Task::Move,
         is_bounded: false.into(),
         is_conversion: false.into(),
+        is_swap: false.into(),
         step: Step::Fill,
         began: LogTime(423),
         runs: vec![JOB],
@@ -351,6 +352,7 @@ fn check_mirrors(records: &mut Records) {
             since: LogTime(490),
             since_ms: 491,
             faults: [(NODE, (fault, LogTime(492)))].into(),
+            is_spare: false.into(),
             superseded: Some(Superseded { seal, generation: 493, switched: LogTime(494), switched_ms: 495 }),
         }],
         discarded: vec![DiscardedCopy { member: mirror, term: 496 }],
@@ -360,7 +362,10 @@ fn check_mirrors(records: &mut Records) {
             was_disruptive: true,
         }),
     };
-    records.check_stored(vec![("with-mirror", mirrored)]);
+    let mut swapping = mirrored.clone();
+    swapping.job = swapping.job.map(|job| DataJob { is_swap: true.into(), ..job });
+    *swapping.mirroring.images[0].is_spare = true;
+    records.check_stored(vec![("with-mirror", mirrored), ("with-swap", swapping)]);
 }
 
 #[test]

@@ -543,9 +543,9 @@ impl Stored {
                 session.note_users_choice();
             }
         }
-        // Automatic failover and a warm standby both need scheduled points.
+        // A failover to a point and a warm standby both need scheduled points.
         if session.policy.is_none() {
-            session.failover = None;
+            session.failover.take_if(|auto| !auto.allows_no_loss());
             session.backup.settings.is_warm = false;
         }
         Ok(SessionReply::Done)

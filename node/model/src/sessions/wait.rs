@@ -18,6 +18,8 @@ use crate::control::{closing_ms, longest_lease_ms};
 pub const WAIT_MS: RangeInclusive<u64> = 10_000..=3_600_000;
 /// The default wait. It outlasts a reboot, and any other trouble of a minute.
 pub const WAIT_USUAL_MS: u64 = 90_000;
+/// The default wait of a failover that loses nothing. A needless one costs only a restart.
+const WAIT_FOR_A_MIRROR_MS: u64 = *WAIT_MS.start();
 /// How long the leader needs to doubt the lease of a silent host, and how long a failover's target
 /// needs to see that the lease is closed.
 pub const NOTICED_WITHIN_MS: u64 = 1_000;
@@ -30,7 +32,8 @@ pub enum Wait {
     /// Until the home's `failover.node_lease` has ended, as before release 0.27.0.
     #[default]
     OfLease,
-    /// [`WAIT_USUAL_MS`], unless the home's `failover.node_lease` is explicit.
+    /// [`WAIT_USUAL_MS`], or less with a mirror in sync, unless the home's `failover.node_lease` is
+    /// explicit.
     Usual,
     /// The user has chosen this many ms.
     Chosen(u64),
@@ -85,18 +88,22 @@ impl Session {
     /// the session for automatic failover. If automatic failover or backups are off, returns the
     /// times that apply by default once they are on.
     pub fn wanted_term(&self, host: HostTiming) -> Term {
-        let (Some(auto), Some(policy)) = (&self.failover, self.policy) else {
-            return Self::fresh_term(host);
-        };
+        let Some(auto) = &self.failover else { return Self::fresh_term(host) };
         // Planted bug: the session fails over as soon as its node's lease has ended.
         longshore_core::mutant!("fail-over-without-a-wait" => return Term::of_lease(host.node_lease_ms));
+
+        let is_lossless = auto.allows_no_loss() || self.fails_over_to_its_mirror();
+        let usual_ms = if is_lossless { WAIT_FOR_A_MIRROR_MS } else { WAIT_USUAL_MS };
         // How long `--max-loss` lets the containers write after the home has fallen silent. The
         // newest point can be a whole interval old by then.
-        let room_ms = auto.max_loss_ms.saturating_sub(policy.every_ms + POINT_MS);
+        let room_ms = match self.policy {
+            Some(policy) if !is_lossless => auto.max_loss_ms.saturating_sub(policy.every_ms + POINT_MS),
+            _ => u64::MAX,
+        };
         match *auto.wait {
             Wait::Chosen(wait_ms) => Term::of_wait(wait_ms, room_ms),
             // `is_explicit`: the operator has set the node's lease, which then decides the wait.
-            Wait::Usual if !host.is_explicit => Term::of_wait(WAIT_USUAL_MS, room_ms),
+            Wait::Usual if !host.is_explicit => Term::of_wait(usual_ms, room_ms),
             Wait::Usual | Wait::OfLease => Term::of_lease(host.node_lease_ms),
         }
     }
@@ -149,8 +156,21 @@ impl Session {
             Wait::Chosen(wait_ms) if armed != Term::OVER => {
                 Term { wait_ms: wait_ms.max(armed.stop_ms()), ..armed }
             }
+            // The session may be armed for a mirror that cannot take over any more.
+            Wait::Usual if armed != Term::OVER && self.mirror_setting().is_some() => {
+                Term { wait_ms: armed.wait_ms.max(self.wanted_term(host).wait_ms), ..armed }
+            }
             _ => armed,
         }
+    }
+
+    /// Whether the mirror has got in sync or has fallen behind since the session was armed, so that
+    /// it needs other times.
+    pub fn has_outdated_term(&self, host: HostTiming) -> bool {
+        let armed = self.failover.as_ref().and_then(|auto| *auto.term);
+        let is_outdated =
+            |armed: Term| armed != Term::OVER && armed.wait_ms != self.wanted_term(host).wait_ms;
+        self.mirror_setting().is_some() && armed.is_some_and(is_outdated)
     }
 }
 

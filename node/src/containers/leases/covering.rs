@@ -122,12 +122,21 @@ impl Leases {
     ) -> Option<&'static str> {
         // Points fail without an engine, but that of a handover does not.
         let has_engine = self.presence.engineless_for(home).is_none();
+        if let Some(why) = self.why_no_successor(&session.name, home) {
+            Some(why)
+        } else if has_engine && session.is_stuck_at_home(runs, now) {
+            Some("no mirror is in sync, and no recovery point may be restored")
+        } else {
+            None
+        }
+    }
+
+    /// Why the fleet would not take a session away from `home`, whatever copies its data has.
+    pub(crate) fn why_no_successor(&self, session: &SessionId, home: NodeId) -> Option<&'static str> {
         if home == self.core.me && self.is_stopping() {
             Some("the node stops")
-        } else if !self.could_fail_over(&session.name, home) {
+        } else if !self.could_fail_over(session, home) {
             Some("the other hosts have no majority without this one")
-        } else if has_engine && session.is_stuck_at_home(runs, now) {
-            Some("no recovery point may be restored")
         } else {
             None
         }

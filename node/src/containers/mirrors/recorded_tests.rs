@@ -16,6 +16,7 @@ fn notes_of_copies_are_encoded_as_recorded() {
         since: LogTime(305),
         since_ms: 306,
         faults: BTreeMap::new(),
+        is_spare: false.into(),
         superseded: None,
     };
     let session = "shop".parse().expect("valid name");

@@ -4,15 +4,19 @@
 //! |---|---|
 //! | [`serving`] | keeps the processes of one copy running, from its note alone |
 //! | [`tending`] | brings the notes and the log of a session into agreement |
+//! | [`modes`] | chooses whether a home may give up its mirror by itself |
 //! | [`conversion`] | begins the job that brings volumes into an image, or out of one |
 //! | [`staging`] | the steps of jobs that fill volumes in an image |
-//! | [`promotion`] | the steps of a failover to the mirror |
+//! | [`promotion`] | the steps of a failover or a move to the mirror |
+//! | [`shutdown`] | moves projects to their mirrors when this host shuts down |
 //! | [`requests`] | what other nodes and users ask about copies |
 
 mod conversion;
+mod modes;
 mod promotion;
 mod requests;
 mod serving;
+mod shutdown;
 mod staging;
 mod tending;
 
@@ -37,6 +41,8 @@ pub(super) struct Mirrors {
     /// Each has a task.
     served: Mutex<BTreeMap<CopyId, Served>>,
     task_ended: Notify,
+    /// Wakes the tasks: a sync or a container may be waiting for the new record.
+    note_changed: Notify,
 }
 
 /// What this process has seen of a copy.

@@ -1,5 +1,5 @@
-//! The steps of a failover to the mirror. It copies nothing: the mirror has the data, and the job
-//! only gives its folders the names of a new generation.
+//! The steps of a failover or a move to the mirror. It copies nothing: the mirror has the data, and
+//! the job only gives its folders the names of a new generation.
 
 use std::time::Duration;
 
@@ -98,11 +98,17 @@ impl Attempt {
         let image = image_of(&self.info)?;
         let copy = image.id();
         // An image that is not mounted has nothing to sync, and may be the reason for the failover.
-        let _ = Runtime::timeout(SYNC_TIMEOUT, points.mirror_host()?.sync(copy)).await;
+        let synced = Runtime::timeout(SYNC_TIMEOUT, points.mirror_host()?.sync(copy)).await;
+        let report = points.order_copy(copy, Order::Look).await;
 
-        let Ok(mirrors::Report { status, .. }) = points.order_copy(copy, Order::Look).await else {
-            return Ok(());
-        };
+        // A move loses no write, synced or not.
+        let has_all =
+            matches!(synced, Ok(Ok(()))) && report.as_ref().is_ok_and(|it| it.status.doubt.is_none());
+        if *self.job.is_swap && !has_all {
+            return Err(Failure::lasting("cannot sync the mirrored image"));
+        }
+
+        let Ok(mirrors::Report { status, .. }) = report else { return Ok(()) };
         let has_gone_on_alone = status.doubt.is_none() && status.progress != mirrors::Progress::Mirrored;
         let record = image_of(&self.reread().await?)?.record;
         if has_gone_on_alone && record.in_sync {
@@ -141,7 +147,8 @@ impl Attempt {
             .status
             .whole_until_ms;
         let is_older_than_a_point = info.session.newest().is_some_and(|point| whole_until_ms < point.unix_ms);
-        if *self.job.is_bounded && is_older_than_a_point {
+        let is_lossless = info.session.lossless_mirror(&Vec::from_iter(&info.runs)).is_some();
+        if *self.job.is_bounded && is_older_than_a_point && !is_lossless {
             return Err(Failure::lasting("the mirror is older than the newest backup"));
         }
 

@@ -17,6 +17,8 @@ use crate::ports::mirrors::*;
 use crate::ports::{VERSION, VolumeError};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// The same for a home whose syncs would wait for the log if its mirror died.
+const PLEDGED_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// The same while containers may wait for the mount.
 const MOUNTING_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new process waits for the log before it mounts by its note.
@@ -102,9 +104,11 @@ impl Points {
 
 impl Supervisor {
     async fn run(mut self) {
+        let points = Arc::clone(&self.points);
         while let Some(note) = self.points.local_copies().note(self.copy)
             && !self.points.mirrors.get(self.copy).is_discarded
         {
+            let note_changed = points.mirrors.note_changed.notified();
             let report = match self.step(&note).await {
                 Ok(report) => report,
                 Err(error) => {
@@ -119,7 +123,15 @@ impl Supervisor {
 
             let has_fault = self.points.local_copies().fault(self.copy).is_some();
             let is_mounting = note.is_home() && !self.is_attached && !has_fault;
-            Runtime::sleep(if is_mounting { MOUNTING_LOOK_INTERVAL } else { LOOK_INTERVAL }).await;
+            let needs_the_log = note.is_home() && note.image.record.may_promote();
+            let pause = if is_mounting {
+                MOUNTING_LOOK_INTERVAL
+            } else if needs_the_log {
+                PLEDGED_LOOK_INTERVAL
+            } else {
+                LOOK_INTERVAL
+            };
+            let _ = Runtime::timeout(pause, note_changed).await;
         }
     }
 

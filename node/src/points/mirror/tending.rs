@@ -66,6 +66,11 @@ impl Points {
         for node in own_mirrors {
             self.remind(node, name, Duty::Mirror);
         }
+        // The lease and the wait depend on whether the mirror is in sync.
+        if after.is_some_and(|info| info.session.failover.is_some() && info.home() == Ok(Some(self.core.me)))
+        {
+            self.look(name.clone(), Duty::Cover);
+        }
         outcome
     }
 
@@ -136,8 +141,12 @@ impl Points {
     pub(super) async fn save_note(self: &Arc<Self>, note: CopyNote) -> Result<(), Failure> {
         let copy = note.copy;
         let routes = self.local_copies().routes();
+        let has_changed = self.local_copies().note(copy).is_some_and(|known| known != note);
         self.local_copies().save(copy, Some(note)).await?;
         self.serve_copy(copy);
+        if has_changed {
+            self.mirrors.note_changed.notify_waiters();
+        }
         if routes != self.local_copies().routes() {
             self.lifecycle.hosting.route_mirrors();
         }
@@ -184,7 +193,14 @@ impl Points {
             Some(status) if let Some(proposal) = status.proposal => {
                 changes.push(MirrorChange::Propose { image: id, proposal });
             }
-            Some(_) if is_serving => changes.extend(self.change_of_mirror(info, image).await.map(propose)),
+            Some(_) if is_serving => {
+                // The mode comes first, so that a new mirror can take over as soon as it is in sync.
+                let change = match self.change_of_mode(info, image).await {
+                    Some(change) => Some(change),
+                    None => self.change_of_mirror(info, image).await,
+                };
+                changes.extend(change.map(propose));
+            }
             _ => {}
         }
         changes
@@ -226,7 +242,7 @@ impl Points {
     }
 
     /// The nodes that could be the mirror of a session on `home`, the best first. Those on which it
-    /// would lack nothing come before the others.
+    /// would lack nothing come before the others, and among them those in another zone.
     pub(crate) async fn mirror_candidates(
         &self,
         info: &SessionInfo,
@@ -238,10 +254,13 @@ impl Points {
         let subject = Subject { session, project: project.as_ref().map(|info| &*info.project), runs: &runs };
         let complete = self.targets_of(subject, session.newest(), Some(home));
 
+        let fleet = self.fleet();
+        let zone_of = |node| fleet.iter().find(|host| host.node == node)?.zone.as_ref();
+        let is_beside_the_home = |node| zone_of(home).is_some() && zone_of(node) == zone_of(home);
         let mut nodes = self
-            .ranked(self.fleet(), session, &runs, session.newest(), Some(home))
+            .ranked(fleet.clone(), session, &runs, session.newest(), Some(home))
             .map_err(Failure::lasting)?;
-        nodes.sort_by_key(|node| !complete.contains(node));
+        nodes.sort_by_key(|node| (!complete.contains(node), is_beside_the_home(*node)));
         Ok(nodes)
     }
 

@@ -4,7 +4,7 @@ use longshore_core::NodeId;
 use longshore_model::operations::Kept;
 use longshore_model::sessions::*;
 
-use super::{Nodes, Pass, Scheduler};
+use super::{Nodes, Pass, REARM_WITHIN, Scheduler};
 use crate::points::calls::Duty;
 
 impl Scheduler {
@@ -19,6 +19,24 @@ impl Scheduler {
             && !self.is_silent(home)
         {
             self.points.remind(home, &session.name, Duty::Mirror);
+        }
+    }
+
+    /// Reminds the home if its image has the wrong mode. The home may have reasons of its own for
+    /// the manual mode, so that reminder is rare, unless a node has just returned.
+    pub(super) fn remind_of_mode(&self, session: &Session, pass: Pass<'_>) {
+        let points = &self.points;
+        for image in session.mirroring.images.iter().filter(|image| session.uses_image(image)) {
+            let is_due = match (image.record.mode, points.likely_mode(session, image.home())) {
+                (Mode::Automatic, Mode::Manual) => true,
+                (Mode::Manual, Mode::Automatic) => {
+                    pass.is_thorough || points.presence.since_last_return() < REARM_WITHIN
+                }
+                _ => false,
+            };
+            if is_due && !self.is_silent(image.home()) {
+                points.remind(image.home(), &session.name, Duty::Mirror);
+            }
         }
     }
 

@@ -135,6 +135,7 @@ impl Scheduler {
                 changes.extend(forget_volumes_of_former_members(session, pass.nodes));
             }
             self.remind_of_conversion(session, pass);
+            self.remind_of_mode(session, pass);
             changes.extend(self.tend(session, pass));
             self.propose(&session.name, changes);
         }
@@ -301,7 +302,10 @@ impl Scheduler {
             // container runs, and the home leaves it by itself before it starts one.
             Some((epoch, _)) if is_idle_epoch(epoch) => false,
             // Only an open lease can be renewed.
-            Some((_, state)) => state != LeaseState::Open || !needs_lease,
+            Some((_, state)) => {
+                let is_outdated = session.has_outdated_term(points.leases.timing_of(home));
+                state != LeaseState::Open || !needs_lease || is_outdated
+            }
             // There is no lease. Remind the home only now and then, unless a node has just
             // returned.
             None => needs_lease && (pass.is_thorough || points.presence.since_last_return() < REARM_WITHIN),

@@ -100,6 +100,25 @@ fn mirror_of(file: &ProjectSettings) -> BackupSetting {
     BackupSetting::Mirror(file.mirror.then_some(MirrorSetting { size_bytes }))
 }
 
+fn fails_over_to_a_mirror(file: &ProjectSettings) -> bool {
+    file.mirror && !file.manual_failover
+}
+
+/// The new limit of the loss, if the file changes it. `Some(None)`: manual failover. A mirror turns
+/// automatic failover on, and without another limit it allows no loss.
+fn failover_of(
+    file: &ProjectSettings,
+    edit: &SessionEdit,
+    session: &Session,
+) -> Result<Option<Option<u64>>, ApiError> {
+    let was = session.failover.as_ref().map(|auto| auto.max_loss_ms);
+    let wanted = match failover_change(edit, Some(session))?.unwrap_or(was) {
+        None | Some(NO_LOSS_MS) => fails_over_to_a_mirror(file).then_some(NO_LOSS_MS),
+        limit => limit,
+    };
+    Ok((wanted != was).then_some(wanted))
+}
+
 /// What `project set` would be told. It has only what differs, so that a user without the
 /// permission `restore` can deploy an unchanged file.
 fn edit_of(file: &ProjectSettings, info: &SessionInfo, present: &SessionView) -> SessionEdit {
@@ -144,10 +163,11 @@ fn check(file: &ProjectSettings, edit: &SessionEdit, session: &Session) -> Resul
     if file.backup == Some(false) && (names_a_schedule(file) || needs_a_schedule(file)) {
         return Err(invalid("`failover` needs backups").hint("remove `backup: false`"));
     }
-    if file.wait_ms.is_some() && file.max_loss_ms.is_none() {
+    if file.wait_ms.is_some() && file.max_loss_ms.is_none() && !fails_over_to_a_mirror(file) {
         return Err(invalid("`failover.wait` needs automatic failover").hint("add `max_loss: 20m` beside it"));
     }
-    let kept_loss = session.failover.as_ref().filter(|_| edit.failover.is_none()).map(|it| it.max_loss_ms);
+    let kept = session.failover.as_ref().filter(|auto| edit.failover.is_none() && !auto.allows_no_loss());
+    let kept_loss = kept.map(|auto| auto.max_loss_ms);
     let every_ms = edit.points.map(|it| it.every_ms).or(session.policy.map(|it| it.every_ms));
     match file.max_loss_ms.or(kept_loss).zip(every_ms) {
         Some((loss_ms, every_ms)) if loss_ms <= every_ms => {
@@ -212,6 +232,9 @@ fn notes_on_changes(file: &ProjectSettings, session: &Session, keys: &[String]) 
     let mut staying = Vec::new();
     for key in session.origins().file_keys.iter().filter(|key| !keys.contains(key)) {
         match key.as_str() {
+            MAX_LOSS if fails_over_to_a_mirror(file) => notes.push(format!(
+                "the file no longer has `{key}`, so {name} fails over only to a mirror in sync"
+            )),
             MAX_LOSS => {
                 notes.push(format!("the file no longer has `{key}`, so {name} waits for a dead host"))
             }
@@ -293,7 +316,7 @@ impl NodeApi {
 
         let edit = edit_of(file, &info, &self.session_view(&info));
         check(file, &edit, session)?;
-        let failover = failover_change(&edit, Some(session))?;
+        let failover = failover_of(file, &edit, session)?;
         let mut settings = self.backup_settings(&edit, Some(&info)).await?;
         settings.push(mirror_of(file));
         settings.retain(|setting| !session.backup.settings.has(setting));

@@ -35,7 +35,8 @@ impl NodeApi {
             session.newest().is_none_or(|point| info.now.0 > point.taken.0 + policy.every_ms)
         });
         let is_unarmed = |home| {
-            session.failover.is_some()
+            let has_mirror = session.lossless_mirror(&Vec::from_iter(&info.runs)).is_some();
+            session.failover.as_ref().is_some_and(|auto| has_mirror || !auto.allows_no_loss())
                 && session.epoch_at(home).is_none()
                 && points.leases().could_fail_over(&session.name, home)
         };

@@ -6,7 +6,7 @@ use longshore_model::access::Permission;
 use longshore_model::control::{Command, LeaseCommand};
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::{
-    DataJob, FailoverChange, Session, SessionChange, SessionInfo, Step, Task, Wait, is_idle_epoch,
+    DataJob, FailoverChange, NO_LOSS_MS, Session, SessionChange, SessionInfo, Step, Task, Wait, is_idle_epoch,
 };
 
 use crate::service::keys::router_error;
@@ -22,16 +22,20 @@ pub(super) fn failover_change(
 ) -> Result<Option<Option<u64>>, ApiError> {
     let policy = before.and_then(|session| session.policy);
     let was = before.and_then(|session| Some(session.failover.as_ref()?.max_loss_ms));
+    let has_mirror = before.is_some_and(|session| session.mirror_setting().is_some());
     let is_kept = edit.keep_schedule && policy.is_some();
     let wanted = match edit.failover.filter(|_| !is_kept) {
         Some(FailoverMode::Auto { max_loss_ms }) => Some(max_loss_ms),
         Some(FailoverMode::Manual) => None,
-        None => was.filter(|_| !edit.no_points),
+        // Without points, only a mirror can take over.
+        None if edit.no_points => was.and(has_mirror.then_some(NO_LOSS_MS)),
+        None => was,
     };
     let given = edit.points.filter(|_| !is_kept).map(|schedule| schedule.every_ms);
     let every_ms = given.or(policy.map(|policy| policy.every_ms)).filter(|_| !edit.no_points);
     let invalid = |message: &str, hint: &str| Err(ApiError::new(ErrorCode::Invalid, message).hint(hint));
     match (wanted, every_ms) {
+        (Some(NO_LOSS_MS), _) if has_mirror => Ok((wanted != was).then_some(wanted)),
         (Some(_), None) => invalid("automatic failover needs recovery points", "add --points every=15m"),
         (Some(max_loss_ms), Some(every_ms)) if max_loss_ms <= every_ms => invalid(
             "the most that a failover may lose must be more than the time between two points",
@@ -93,7 +97,11 @@ impl NodeApi {
         all.retain(|info| {
             let is_chosen =
                 info.session.failover.as_ref().is_some_and(|auto| matches!(*auto.wait, Wait::Chosen(_)));
-            !is_chosen && self.failover_details(info).wait_ms.is_some_and(|ms| ms < ADVISED_WAIT_MIN_MS)
+            let is_lossless = info.session.fails_over_to_its_mirror()
+                || info.session.failover.as_ref().is_some_and(|auto| auto.allows_no_loss());
+            !is_chosen
+                && !is_lossless
+                && self.failover_details(info).wait_ms.is_some_and(|ms| ms < ADVISED_WAIT_MIN_MS)
         });
         Ok(all.into_iter().map(|info| info.session.name).collect())
     }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use longshore_mirror::{CopyId, TICK_MS};
+use longshore_mirror::{Change, CopyId, TICK_MS};
 use rand::RngExt;
 
 use self::copy::{ImageCopy, Keeper};
@@ -29,7 +29,7 @@ use crate::runtime::{HostClock, global_ns, sleep_global};
 
 /// Bytes need half a tick from one copy to the other.
 const STEP: Duration = Duration::from_millis(TICK_MS / 2);
-/// A blocking sync ends within so many ticks, if only because the home goes on alone.
+/// A blocking sync ends within so many ticks, if only because the home gives its mirror up.
 const SYNC_TICKS_MAX: u32 = 200;
 
 /// Whether the network lets one host reach another.
@@ -56,6 +56,7 @@ struct Host {
     engine: HostEngine,
     clock: Arc<HostClock>,
     lack: Option<Lack>,
+    is_shutting_down: bool,
     /// The engine's volumes that are folders in an image, by name.
     binds: BTreeMap<String, Bind>,
     /// By container id.
@@ -89,7 +90,14 @@ pub(crate) async fn run(hosts: Vec<(HostEngine, Arc<HostClock>)>, reaches: Reach
     with(|mirrors| {
         mirrors.reaches = Some(reaches);
         for (engine, clock) in hosts {
-            let host = Host { engine, clock, lack: None, binds: BTreeMap::new(), writers: BTreeMap::new() };
+            let host = Host {
+                engine,
+                clock,
+                lack: None,
+                is_shutting_down: false,
+                binds: BTreeMap::new(),
+                writers: BTreeMap::new(),
+            };
             mirrors.hosts.insert(host.engine.host(), host);
         }
     });
@@ -135,17 +143,20 @@ impl Mirrors {
     }
 
     /// Syncs a mounted image while no time passes, as a blocking call must. Returns whether it has.
+    /// The log cannot answer meanwhile, so a home that waits for its release fails the call.
     fn sync(&mut self, key: CopyKey) -> bool {
         let Some(ticket) = self.mounted(key).and_then(Keeper::commit) else { return false };
         for _ in 0..SYNC_TICKS_MAX {
             self.exchange();
-            match self.mounted(key).map(|keeper| keeper.replica.is_flushed(ticket)) {
-                Some(Ok(true)) => return true,
-                Some(Ok(false)) => self.tick(key),
-                Some(Err(_)) | None => return false,
+            let Some(Keeper { replica, .. }) = self.mounted(key) else { return false };
+            let awaits_release = replica.status().proposal.is_some_and(|it| it.change == Change::Behind);
+            match replica.is_flushed(ticket) {
+                Ok(true) => return true,
+                Ok(false) if !awaits_release => self.tick(key),
+                Ok(false) | Err(_) => return false,
             }
         }
-        panic!("a home with manual failover waits for its mirror without end");
+        panic!("a home waits for its mirror without end");
     }
 }
 

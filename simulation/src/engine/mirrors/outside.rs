@@ -198,6 +198,10 @@ impl HostEngine {
         with(|mirrors| mirrors.host(self.host()).lack = lack);
     }
 
+    pub(crate) fn set_shutting_down(&self, is_shutting_down: bool) {
+        with(|mirrors| mirrors.host(self.host()).is_shutting_down = is_shutting_down);
+    }
+
     /// Kills the processes of all copies. The mounts fail, and the dirty maps are lost.
     pub(crate) fn kill_keepers(&self) {
         self.fault("kill keepers");

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use longshore_node::docker::BoxFuture;
 use longshore_node::ports::mirrors::*;
 
 use super::copy::{ImageCopy, new_folder};
@@ -149,9 +150,20 @@ impl MirrorHost for HostEngine {
 
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()> {
         Box::pin(async move {
-            sleep_global(WORK_TIME).await;
-            let is_synced = with(|mirrors| mirrors.sync((self.host(), copy)));
-            is_synced.then_some(()).ok_or_else(|| lacks("the image is not mounted"))
+            let key = (self.host(), copy);
+            loop {
+                sleep_global(WORK_TIME).await;
+                if with(|mirrors| mirrors.sync(key)) {
+                    return Ok(());
+                }
+                if with(|mirrors| mirrors.mounted(key).is_none()) {
+                    return Err(lacks("the image is not mounted"));
+                }
+            }
         })
+    }
+
+    fn is_shutting_down(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { with(|mirrors| mirrors.host(self.host()).is_shutting_down) })
     }
 }

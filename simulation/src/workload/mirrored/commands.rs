@@ -6,6 +6,7 @@ use super::{File, IMAGE, Operator, Outcome, PROJECT, insist, require, until};
 use crate::engine::mirrors::Harm;
 use crate::observation::applications::SERVICE_LABEL;
 use crate::observation::mirrored::{Command, MirroredEvent};
+use crate::plan::mirrored::Failover;
 
 const POINT_EVERY_MS: u64 = 10_000;
 const MAX_LOSS_MS: u64 = 600_000;
@@ -36,10 +37,10 @@ pub(super) fn needs_mirror(command: Command) -> bool {
     )
 }
 
-/// The fleet is right to refuse a failover to such a mirror.
+/// The fleet is right to refuse a failover or a move to such a mirror.
 pub(super) fn may_be_refused(command: Command) -> bool {
     use Command::*;
-    matches!(command, KillHomeDuringCatchUp | KillHomeOfDoubtedMirror | AbandonFailover)
+    matches!(command, KillHomeDuringCatchUp | KillHomeOfDoubtedMirror | AbandonFailover | MoveWithoutLink)
 }
 
 pub(super) fn job(kind: JobKind) -> JobSubmission {
@@ -77,6 +78,7 @@ impl Operator<'_> {
             | KillHomeDuringCatchUp
             | KillHomeOfDoubtedMirror
             | CutOffHome
+            | RebootHome
             | RemoveNode => members >= 3,
             _ => members >= 2,
         }
@@ -99,14 +101,17 @@ impl Operator<'_> {
                 self.run_job(job(JobKind::Undo)).await
             }
             Command::Move => self.run_job(job(JobKind::Move)).await,
+            Command::MoveWithoutLink => self.run_without_link(JobKind::Move).await,
             Command::Down => {
                 self.down().await?;
                 self.up().await
             }
+            Command::RebootHome => self.reboot_home().await,
+            Command::RebootAll => self.reboot_all().await,
             Command::DeleteData => self.delete_data().await,
             Command::Failover => self.run_job(job(JobKind::Failover)).await,
             Command::FailoverToASlowMirror => self.fail_over_to_a_slow_mirror().await,
-            Command::FailoverWithoutLink => self.fail_over_without_link().await,
+            Command::FailoverWithoutLink => self.run_without_link(JobKind::Failover).await,
             Command::AbandonFailover => self.abandon_failover().await,
             Command::KillHome
             | Command::KillLonelyHome
@@ -137,7 +142,8 @@ impl Operator<'_> {
 
         let mut settings = ProjectSettings::default();
         settings.mirror = file.has_line;
-        if self.load.has_max_loss {
+        settings.manual_failover = file.has_line && self.load.failover == Failover::Manual;
+        if self.load.failover == Failover::MaxLoss {
             settings.every_ms = Some(POINT_EVERY_MS);
             settings.keep_ms = Some(100 * POINT_EVERY_MS);
             settings.max_loss_ms = Some(MAX_LOSS_MS);

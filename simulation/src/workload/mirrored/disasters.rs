@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use longshore_api::types::*;
 use longshore_mirror::Contents;
 use longshore_model::sessions::FAILOVERS_MAX;
@@ -11,6 +12,7 @@ use super::{CATCH_UP, Operator, Outcome, PROJECT, insist, require, until};
 use crate::engine::mirrors::{self, CopySight, Harm, Lack};
 use crate::observation::mirrored::{Command, MirroredEvent};
 use crate::plan::fair::tolerated_failures;
+use crate::plan::mirrored::Failover;
 use crate::plan::{HostId, node_name};
 use crate::runtime::sleep_global;
 
@@ -59,7 +61,7 @@ impl Operator<'_> {
 
     pub(super) async fn kill_home(&self, command: Command) -> Outcome {
         self.make_room_for_a_loss().await?;
-        let (home, mirror) = until(async || self.mirrored_pair().await).await?;
+        let (home, mirror) = until(async || self.guarded_pair().await).await?;
         let engine = self.world.engine(home.host);
         match command {
             Command::KillLonelyHome => {
@@ -81,30 +83,67 @@ impl Operator<'_> {
         self.world.kill_for_good(home.host);
         self.off.borrow_mut().push(home.host);
         engine.set_lack(None);
-        self.fail_over_from(home.host).await
+        let is_mirror_sound = matches!(command, Command::KillHome | Command::KillLonelyHome);
+        self.fail_over_from(home.host, is_mirror_sound).await
     }
 
     pub(super) async fn cut_off_home(&self) -> Outcome {
         self.make_room_for_a_loss().await?;
-        let host = until(async || self.mirrored_pair().await).await?.0.host;
+        let host = until(async || self.guarded_pair().await).await?.0.host;
         self.world.cut_off(host);
         self.off.borrow_mut().push(host);
-        self.fail_over_from(host).await
+        let is_mirror_sound = true;
+        self.fail_over_from(host, is_mirror_sound).await
     }
 
-    async fn fail_over_from(&self, dead: HostId) -> Outcome {
-        self.tell(MirroredEvent::DeclaredOff(dead));
+    pub(super) async fn reboot_home(&self) -> Outcome {
+        self.make_room_for_a_loss().await?;
+        let host = until(async || self.guarded_pair().await).await?.0.host;
+        self.world.shut_down_host(host).await;
+        self.off.borrow_mut().push(host);
+
+        if self.load.failover != Failover::Manual && !self.has_had_faults() {
+            let has_left = async || require(self.home().await? != host, "the project waits for the boot");
+            insist(has_left).await?;
+        }
+        self.revive_all().await;
+        Ok(())
+    }
+
+    pub(super) async fn reboot_all(&self) -> Outcome {
+        self.revive_all().await;
+        let hosts =
+            Vec::from_iter((1..=self.world.host_count()).filter(|it| !self.removed.borrow().contains(it)));
+        join_all(hosts.iter().map(|host| self.world.shut_down_host(*host))).await;
+        self.off.replace(hosts);
+        self.revive_all().await;
+        Ok(())
+    }
+
+    /// The home and the mirror. With automatic failover, it fails until that is armed.
+    async fn guarded_pair(&self) -> Outcome<(CopySight, CopySight)> {
+        let pair = self.mirrored_pair().await?;
+        if self.load.failover != Failover::Manual {
+            let failover = self.client()?.inspect_session(PROJECT).await?.failover;
+            require(failover.is_some_and(|view| view.guarded), "the mirrored project is not armed")?;
+        }
+        Ok(pair)
+    }
+
+    async fn fail_over_from(&self, dead: HostId, is_mirror_sound: bool) -> Outcome {
         self.lost_homes.set(self.lost_homes.get() + 1);
-        if self.load.has_max_loss {
+        if self.load.failover != Failover::Manual {
             let has_left = async || require(self.home().await? != dead, "no automatic failover comes");
             let outcome = insist(has_left).await;
-            // The fleet stops after a few failovers in a row, and faults cause some too.
-            let may_have_stopped = self.lost_homes.get() > FAILOVERS_MAX || self.has_had_faults();
-            if outcome.is_ok() || !may_have_stopped {
+            // The fleet stops after a few failovers to points, and faults cause some too.
+            let has_point = self.load.failover == Failover::MaxLoss && self.lost_homes.get() <= FAILOVERS_MAX;
+            let must_come = (is_mirror_sound || has_point) && !self.has_had_faults();
+            if outcome.is_ok() || must_come {
                 return outcome;
             }
         }
 
+        self.tell(MirroredEvent::DeclaredOff(dead));
         let failover = JobSubmission { confirmed_off: true, ..job(JobKind::Failover) };
         insist(async || {
             if self.home().await? == dead {
@@ -124,11 +163,11 @@ impl Operator<'_> {
     }
 
     /// The record may still call the mirror in sync when the job begins.
-    pub(super) async fn fail_over_without_link(&self) -> Outcome {
+    pub(super) async fn run_without_link(&self, kind: JobKind) -> Outcome {
         let engine = self.world.engine(self.home().await?);
         engine.set_lack(Some(Lack::Links));
         sleep_global(ALONE / 2).await;
-        let outcome = self.run_job(job(JobKind::Failover)).await;
+        let outcome = self.run_job(job(kind)).await;
         engine.set_lack(None);
         outcome
     }
@@ -137,7 +176,7 @@ impl Operator<'_> {
     pub(super) async fn abandon_failover(&self) -> Outcome {
         let engine = self.world.engine(self.mirrored_pair().await?.1.host);
         engine.set_lack(Some(Lack::AnswerToASeal));
-        let outcome = self.fail_over_without_link().await;
+        let outcome = self.run_without_link(JobKind::Failover).await;
         engine.set_lack(None);
         outcome
     }

@@ -19,7 +19,7 @@ use crate::engine::mirrors::{self, Lack};
 use crate::observation::Seen;
 use crate::observation::mirrored::{Command, MirroredEvent, Place};
 use crate::plan::HostId;
-use crate::plan::mirrored::{MirroredLoad, TroubleKind};
+use crate::plan::mirrored::{Failover, MirroredLoad, TroubleKind};
 use crate::runtime::{global_ns, sleep_global};
 use crate::world::World;
 
@@ -149,25 +149,33 @@ impl Operator<'_> {
 
     async fn give_commands(&self) -> Outcome {
         let mut can_undo = false;
+        // The old image of a move to the mirror, or of an automatic failover to it, expires early.
+        let mut may_have_expired = false;
         for &command in &self.load.commands {
             let is_possible = self.is_possible(command) && (can_undo || command != Command::Undo);
-            let is_done = is_possible && self.carry_out(command).await?;
+            let may_be_refused =
+                commands::may_be_refused(command) || (command == Command::Undo && may_have_expired);
+            let is_done = is_possible && self.carry_out(command, may_be_refused).await?;
             let has_switched =
                 matches!(command, Command::Restore | Command::Move | Command::Failover | Command::KillHome);
             can_undo = is_done && (has_switched || (can_undo && command == Command::Return));
+            if has_switched {
+                let is_automatic = command == Command::KillHome && self.load.failover != Failover::Manual;
+                may_have_expired = command == Command::Move || is_automatic;
+            }
         }
         Ok(())
     }
 
     /// Returns whether the command has succeeded. Fails if it had to, or no rest follows.
-    async fn carry_out(&self, command: Command) -> Outcome<bool> {
+    async fn carry_out(&self, command: Command, may_be_refused: bool) -> Outcome<bool> {
         if commands::needs_calm(command) {
             self.until_calm().await;
         }
         if commands::needs_mirror(command) {
             self.until_as_declared().await?;
         }
-        let must_succeed = self.is_calm.get() && !commands::may_be_refused(command);
+        let must_succeed = self.is_calm.get() && !may_be_refused;
         self.tell(MirroredEvent::Began(command));
         let outcome = Box::pin(self.give(command)).await;
         let is_done = outcome.is_ok();

@@ -47,6 +47,7 @@ pub enum FailoverMode {
 /// The automatic failover of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverView {
+    /// 0: only a mirror that is in sync takes over.
     pub max_loss_ms: u64,
     /// The guard of its host enforces the lease. Until then, it does not fail over by itself.
     pub guarded: bool,

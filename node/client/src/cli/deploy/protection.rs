@@ -53,6 +53,7 @@ fn settings(file: &Protection) -> ProjectSettings {
     settings.warm = file.is_warm;
     settings.mirror = file.is_mirrored;
     settings.mirror_bytes = file.mirror_bytes;
+    settings.manual_failover = file.is_mirrored && file.has_manual_failover;
     settings.ttl_ms = file.ttl_ms;
     settings.labels.clone_from(&file.labels);
     settings.state.clone_from(&file.state);
@@ -123,12 +124,10 @@ async fn ask_host_loss(client: &Client, name: &str) -> Result<Option<String>, Cl
 }
 
 /// The end of `up`'s output: the notes about protection, and the line "If its host dies".
-async fn last_lines(client: Client, name: &str, has_plain_failover: bool, is_in_sync: bool) -> String {
+async fn last_lines(client: Client, name: &str, has_plain_failover: bool) -> String {
     let notes = notes(&client, name, has_plain_failover).await.unwrap_or_default();
     let mut lines = Vec::from_iter(notes.iter().map(|note| format!("note: {note}")));
-    // The forecast counts only backups, so it would overstate the loss of a mirrored project.
-    let host_loss = if is_in_sync { Ok(None) } else { ask_host_loss(&client, name).await };
-    match host_loss {
+    match ask_host_loss(&client, name).await {
         Ok(line) => lines.extend(line),
         // An older node lacks this endpoint.
         Err(error) if is_not_found(&error) => {}
@@ -149,13 +148,9 @@ pub(super) struct Ending {
 /// Ends `up` with what the death of the project's host would do, or with the state of its mirror.
 /// The deploy is done, so this never fails, and Ctrl-C only skips it.
 pub(super) async fn report(cli: &mut CliContext<'_>, name: &str, ending: Ending) {
-    let mut is_in_sync = false;
     let mirror = match mirroring::follow(cli, name, ending.follows_mirror).await {
         Outcome::Interrupted => return,
-        Outcome::Seen(view) => {
-            is_in_sync = view.state == MirrorState::Mirrored;
-            mirroring::last_lines(&view)
-        }
+        Outcome::Seen(view) => mirroring::last_lines(&view),
         Outcome::Unknown(why) if ending.is_mirrored => {
             let line =
                 format!("{name}: its mirror is unknown ({why}); ask `longshore project mirror {name}`");
@@ -168,7 +163,7 @@ pub(super) async fn report(cli: &mut CliContext<'_>, name: &str, ending: Ending)
     let text = tokio::select! {
         biased;
         () = &mut cli.interrupt => String::new(),
-        text = Box::pin(last_lines(client, name, ending.has_plain_failover, is_in_sync)) => text,
+        text = Box::pin(last_lines(client, name, ending.has_plain_failover && !ending.is_mirrored)) => text,
     };
     cli.terminal.report(&(text + &mirror));
 }

@@ -112,10 +112,12 @@ pub(super) async fn finish(cli: &mut CliContext<'_>, plan: &JobPlan, args: JobAr
     };
     let places = project.as_ref().map(project_view::whereabouts).filter(|_| has_folders).unwrap_or_default();
     let warnings = project.as_ref().map(project_view::warnings).unwrap_or_default();
-    cli.show(args.format, &view, |view, _| render::done(plan, view, &job) + &places + &warnings)?;
+    let mirror = known_mirror(cli, &view.name).await;
+    // A move to the mirror frees the old volumes within moments.
+    let can_undo = job.kind != JobKind::Move || mirror.state == MirrorState::Off;
+    cli.show(args.format, &view, |view, _| render::done(plan, view, &job, can_undo) + &places + &warnings)?;
 
     // New volumes begin without a mirror.
-    let mirror = known_mirror(cli, &view.name).await;
     if !matches!(mirror.state, MirrorState::Off | MirrorState::Mirrored) {
         let name = &view.name;
         cli.terminal

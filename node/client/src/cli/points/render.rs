@@ -7,6 +7,7 @@ use crate::cli::output::{self, Text, bytes, one_line, span};
 use crate::cli::{mirror_view, offsite};
 use longshore_api::types::*;
 use longshore_model::messages::host_loss::was_not_needed;
+use longshore_model::sessions::NO_LOSS_MS;
 
 /// Most sessions that `status` names. `session ls` has all.
 const UNPROTECTED_SHOWN: usize = 10;
@@ -142,17 +143,19 @@ pub(super) fn tested(plan: &JobPlan, job: &JobView, is_inconclusive: bool) -> St
     format!("{point} was restored on {}{outcome}, in {}\n", job.node, took(job))
 }
 
-pub(super) fn done(plan: &JobPlan, view: &SessionView, job: &JobView) -> String {
+pub(super) fn done(plan: &JobPlan, view: &SessionView, job: &JobView, can_undo: bool) -> String {
     let name = &view.name;
     let runs = format!("{name} runs on {}, after {}", job.node, took(job));
     match &plan.from {
-        None => format!("{runs}\n"),
         Some(from) if plan.kind == JobKind::Failover => {
             format!(
                 "{runs}; once {from} is back, `longshore project undo {name}` returns to the old volumes\n"
             )
         }
-        Some(_) => format!("{runs}; `longshore project undo {name}` returns to the old volumes\n"),
+        Some(_) if can_undo => {
+            format!("{runs}; `longshore project undo {name}` returns to the old volumes\n")
+        }
+        _ => format!("{runs}\n"),
     }
 }
 
@@ -170,7 +173,10 @@ fn schedule(schedule: Option<PointSchedule>) -> String {
 fn failover(view: &SessionView) -> String {
     view.failover.map_or("manual".to_owned(), |FailoverView { max_loss_ms, guarded }| {
         let wait = if guarded || view.home.is_none() { "" } else { "; suspended at present" };
-        format!("automatic, losing at most {}{wait}", span(max_loss_ms))
+        match max_loss_ms {
+            NO_LOSS_MS => format!("automatic, to a mirror that is in sync{wait}"),
+            _ => format!("automatic, losing at most {}{wait}", span(max_loss_ms)),
+        }
     })
 }
 

@@ -82,8 +82,32 @@ impl Log {
 
     fn fail_over_to_the_mirror(&mut self, is_off: bool) {
         self.begin_promotion(is_off);
+        self.finish_promotion();
+    }
+
+    /// Takes a move or a failover to the mirror from its step `Switch` to its end.
+    fn finish_promotion(&mut self) {
         self.promote_at(self.image().unwrap().record.version).unwrap();
         self.until(None);
+    }
+
+    /// Whether an undo could still return to the old home.
+    fn keeps_the_old_image(&self) -> bool {
+        let info = self.info();
+        let has_the_image = |generation: &RetainedGeneration| generation.number == 2;
+        info.session.generations.available(info.now).any(has_the_image)
+    }
+
+    fn take_point(&mut self) {
+        self.at.time.0 += 1_000;
+        let task = Task::Point { reason: PointReason::Manual, label: None, consistency: Consistency::Pause };
+        self.begin_without_a_point(task, None).unwrap();
+        self.until(None);
+    }
+
+    fn schedule_points(&mut self) {
+        let policy = Some(Some(DEFAULT_POLICY));
+        self.change(SessionChange::Update(SessionUpdate { policy, ..Default::default() })).unwrap();
     }
 
     fn discarded(&self) -> Vec<ImageCopyId> {
@@ -332,4 +356,83 @@ fn volume_that_awaits_its_conversion_does_not_forbid_a_promotion_and_is_set_asid
     assert_eq!(session.image_with(OTHER, &staged["data"]).map(MirroredImage::id), Some(MIRROR));
     assert_eq!((session.image_with(OTHER, &staged["more"]), session.set_aside.len()), (None, 1));
     assert!(log.needs_conversion());
+}
+
+#[test]
+fn move_to_the_mirror_copies_nothing_and_frees_the_old_image_after_the_next_point() {
+    let mut log = Log::mirrored();
+    log.schedule_points();
+    let points = log.info().session.points.len();
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    log.until(Some(Step::Switch));
+    log.finish_promotion();
+    assert_eq!((log.image().unwrap().id(), log.info().session.points.len()), (MIRROR, points));
+
+    assert!(log.keeps_the_old_image());
+    log.take_point();
+    assert!(!log.keeps_the_old_image());
+}
+
+#[test]
+fn old_image_stays_if_the_project_has_not_come_up_on_its_mirror() {
+    let mut log = Log::mirrored();
+    log.schedule_points();
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    log.until(Some(Step::Switch));
+    log.promote_at(log.image().unwrap().record.version).unwrap();
+    log.report(Report::Failed { error: "unhealthy".into(), may_pass: false }).unwrap();
+    log.take_point();
+    assert!(log.keeps_the_old_image());
+}
+
+#[test]
+fn move_does_not_switch_to_a_mirror_that_has_fallen_behind_and_the_next_one_copies() {
+    let mut log = Log::mirrored();
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    log.until(Some(Step::Stop));
+    log.propose(RecordChange::Behind).unwrap();
+    log.until(Some(Step::Switch));
+    assert!(log.promote_at(log.image().unwrap().record.version).is_err());
+    log.report(Report::Failed { error: "behind".into(), may_pass: false }).unwrap();
+
+    log.propose(RecordChange::InSync).unwrap();
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    assert_eq!(log.info().session.job.unwrap().step, Step::Capture);
+}
+
+#[test]
+fn short_wait_holds_only_while_the_mirror_can_take_over() {
+    let mut log = Log::mirrored();
+    log.schedule_points();
+    log.change(SessionChange::SetFailover { max_loss_ms: Some(3_600_000) }).unwrap();
+    let host = HostTiming { node_lease_ms: 8_000, is_explicit: false };
+    let wait_s = |log: &Log| log.info().session.term(host).wait_ms / 1_000;
+    assert_eq!(wait_s(&log), 90, "the home can go on alone");
+
+    log.propose(RecordChange::SetMode(Mode::Automatic)).unwrap();
+    log.propose(RecordChange::InSync).unwrap();
+    let session = log.info().session;
+    let seen = session.failover.as_ref().unwrap().changed;
+    let arm = FailoverChange::Arm { seen, node: HOME, epoch: 1, term: session.wanted_term(host) };
+    log.change(SessionChange::Failover(arm)).unwrap();
+    assert_eq!(wait_s(&log), 10);
+
+    log.propose(RecordChange::Behind).unwrap();
+    assert_eq!(wait_s(&log), 90, "also before the home has armed the session anew");
+    assert!(log.info().session.has_outdated_term(host));
+}
+
+#[test]
+fn without_an_allowed_loss_only_a_mirror_in_sync_is_worth_a_lease() {
+    let mut log = Log::mirrored();
+    log.change(SessionChange::SetFailover { max_loss_ms: Some(NO_LOSS_MS) }).unwrap();
+    let is_stuck = |log: &Log| {
+        let info = log.info();
+        info.session.is_stuck_at_home(&Vec::from_iter(&info.runs), info.now)
+    };
+    assert!(is_stuck(&log));
+    log.propose(RecordChange::SetMode(Mode::Automatic)).unwrap();
+    assert!(is_stuck(&log));
+    log.propose(RecordChange::InSync).unwrap();
+    assert!(!is_stuck(&log));
 }

@@ -150,7 +150,11 @@ impl NodeApi {
     pub(super) fn draft_move(&self, info: SessionInfo, asked: &JobSubmission) -> Result<Draft, ApiError> {
         let draft = Draft::new(info, Task::Move);
         let home = self.check_responds(&draft, draft.needed_home()?)?;
-        Ok(Draft { targets: self.targets_for(&draft, asked.to.as_deref(), Some(home))?, ..draft })
+        let mut targets = self.targets_for(&draft, asked.to.as_deref(), Some(home))?;
+        // A move to the mirror copies nothing.
+        let mirror = draft.info.session.swap_target(&Vec::from_iter(&draft.info.runs));
+        targets.sort_by_key(|node| Some(*node) != mirror);
+        Ok(Draft { targets, ..draft })
     }
 
     /// `number`: `None` for the generation that the last switch has replaced.

@@ -40,6 +40,9 @@ pub struct ProjectSettings {
     /// With `mirror`: the least space to reserve on both hosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror_bytes: Option<u64>,
+    /// With `mirror`: only a command promotes it. Otherwise the fleet does, from three hosts on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub manual_failover: bool,
     /// 0: never.
     pub ttl_ms: Option<u64>,
     pub labels: BTreeMap<String, String>,

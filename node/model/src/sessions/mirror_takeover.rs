@@ -1,0 +1,100 @@
+//! When a mirror takes over without a loss: by an automatic failover, or in a move that swaps the
+//! roles. Since release 0.30.0.
+
+use longshore_core::NodeId;
+use longshore_core::machine::LogTime;
+
+use super::job::{DataJob, EndedJob, Task};
+use super::mirror::MirroredImage;
+use super::record::{AutoFailover, Session};
+use crate::operations::Kept;
+
+/// The `max_loss` of a project that has only `mirror: true`. No point is ever that recent.
+pub const NO_LOSS_MS: u64 = 0;
+
+impl AutoFailover {
+    /// Whether only a mirror in sync may take over, and never a point.
+    pub fn allows_no_loss(&self) -> bool {
+        self.max_loss_ms == NO_LOSS_MS
+    }
+}
+
+impl MirroredImage {
+    /// The mirror's node, if the record calls it in sync and its host has reported no fault.
+    pub fn mirror_in_sync(&self) -> Option<NodeId> {
+        self.mirror().filter(|node| self.record.in_sync && self.fault_of(*node).is_none())
+    }
+
+    /// The same, if the home cannot have gone on alone without the log's knowledge.
+    fn lossless_mirror(&self) -> Option<NodeId> {
+        // Planted bug: the fleet promotes the mirror of a home that can release itself.
+        longshore_core::mutant!("fail-over-in-the-manual-mode" => return self.mirror_in_sync());
+        self.mirror_in_sync().filter(|_| self.record.may_promote())
+    }
+}
+
+impl Session {
+    /// The node that has every write which `runs` have synced, even if their host is cut off.
+    pub fn lossless_mirror(&self, runs: &[&Kept]) -> Option<NodeId> {
+        self.whole_image(runs)?.lossless_mirror()
+    }
+
+    /// Whether an automatic failover goes to a mirror that loses nothing, and so has a short wait.
+    pub fn fails_over_to_its_mirror(&self) -> bool {
+        let restores_a_point =
+            |job: &DataJob| matches!(job.task, Task::AutoFailover { .. }) && !job.is_promotion();
+        if self.job.as_ref().is_some_and(restores_a_point) {
+            return false;
+        }
+        self.mirroring.images.iter().any(|image| self.uses_image(image) && image.lossless_mirror().is_some())
+    }
+
+    /// The node to which a move needs to copy nothing. After such a move has failed, the next one
+    /// copies the data, which also brings along what the mirror's host may lack.
+    pub fn swap_target(&self, runs: &[&Kept]) -> Option<NodeId> {
+        let last_move = self.ended.iter().rfind(|job| job.task == Task::Move && !*job.is_conversion);
+        let has_failed_on =
+            |node| last_move.is_some_and(|job: &EndedJob| job.target == node && job.error.is_some());
+        let mirror = self.whole_image(runs)?.mirror_in_sync()?;
+        (self.mirror_setting().is_some() && !has_failed_on(mirror)).then_some(mirror)
+    }
+
+    /// Lets the [spare](MirroredImage::is_spare) images expire, once the project is healthy on its
+    /// new home and has a point from there. Their hosts need the room for a new mirror.
+    pub(super) fn expire_spare_images(&mut self, now: LogTime) {
+        if self.job.is_some() {
+            return;
+        }
+        let newest = self.newest().map(|point| point.taken);
+        let is_needless = |image: &&MirroredImage| {
+            let has_later_point = self.policy.is_none() || newest > Some(image.since);
+            *image.is_spare && image.superseded.is_none() && has_later_point
+        };
+        let needless = Vec::from_iter(self.mirroring.images.iter().filter(is_needless).cloned());
+
+        for image in needless {
+            let node = image.home();
+            for old in &mut self.retained {
+                if old.node == node && image.volumes.contains_key(&old.volume) {
+                    old.until = old.until.min(Some(now));
+                }
+            }
+            for generation in &mut self.generations.retained {
+                if image.volumes.keys().any(|volume| generation.has(node, volume)) {
+                    generation.until = generation.until.min(now);
+                }
+            }
+        }
+    }
+
+    /// Call it at the end of each job. An image is no spare one if the project has not come up on
+    /// its mirror, or has returned to it.
+    pub(super) fn keep_needed_images(&mut self, job: &DataJob, has_failed: bool) {
+        let is_in_doubt = has_failed && job.is_promotion();
+        for index in 0..self.mirroring.images.len() {
+            if is_in_doubt || self.uses_image(&self.mirroring.images[index]) {
+                *self.mirroring.images[index].is_spare = false;
+            }
+        }
+    }
+}
