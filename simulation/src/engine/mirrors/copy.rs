@@ -103,6 +103,14 @@ impl ImageCopy {
         decode(&self.disk.blocks(DiskFile::Image)[FOLDERS_BLOCK as usize])
     }
 
+    /// Does all steps that are due. A short catch-up begins and ends within them.
+    pub(super) fn work(&mut self) {
+        let Some(keeper) = &mut self.keeper else { return };
+        while keeper.replica.work() {
+            self.is_harmed &= self.is_deleted || keeper.replica.status().contents != Contents::Incomplete;
+        }
+    }
+
     /// Returns a flaw if the copy has just become the home, and has one.
     pub(super) fn tick(&mut self, unix_ms: u64) -> Option<String> {
         let keeper = self.keeper.as_mut()?;
@@ -112,7 +120,6 @@ impl ImageCopy {
             self.keeper.take()?.replica.close();
         }
 
-        self.is_harmed &= self.is_deleted || status.contents != Contents::Incomplete;
         let was_home = std::mem::replace(&mut self.is_home, status.role == Role::Home);
         let is_flawed = self.is_harmed || status.doubt.is_some() || status.contents != Contents::Whole;
         (self.is_home && !was_home && is_flawed).then(|| format!("{:?}, {:?}", status.contents, status.doubt))

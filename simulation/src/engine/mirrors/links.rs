@@ -34,8 +34,8 @@ impl Mirrors {
     /// Lets each copy work, and carries what it sends one way.
     pub(super) fn exchange(&mut self) {
         for (key, copy) in &mut self.copies {
+            copy.work();
             let Some(keeper) = &mut copy.keeper else { continue };
-            while keeper.replica.work() {}
             if let Some((link, to)) = keeper.replica.dial() {
                 self.links.push(Link {
                     home: End { key: *key, keeper: keeper.number, link },
@@ -47,8 +47,8 @@ impl Mirrors {
         let mut links = std::mem::take(&mut self.links);
         links.retain_mut(|link| self.carry(link));
         self.links = links;
-        for keeper in self.copies.values_mut().filter_map(|copy| copy.keeper.as_mut()) {
-            while keeper.replica.work() {}
+        for copy in self.copies.values_mut() {
+            copy.work();
         }
     }
 
