@@ -30,7 +30,8 @@ def main():
     print(f"SEED={seed}", flush=True)
     random.seed(seed)
     suite = importlib.import_module(options.suite)
-    with mirror_hosts(options.longshore, options.hosts or suite.HOSTS, getattr(suite, "KIND", MirrorHosts)) as hosts:
+    kind, is_lossy = getattr(suite, "KIND", MirrorHosts), getattr(suite, "HAS_LOSSY_DISKS", True)
+    with mirror_hosts(options.longshore, options.hosts or suite.HOSTS, kind, is_lossy) as hosts:
         hosts.cuts = options.cuts
         run_checks(suite, hosts, options.checks)
 

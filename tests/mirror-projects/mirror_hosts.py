@@ -75,7 +75,7 @@ class MirrorHosts(ImageHosts):
 
     def mounts_of_images(self):
         mount_points = [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines()]
-        return [path for path in mount_points if path.startswith(str(self.folder)) and "/mirrors/" in path]
+        return [path for path in mount_points if path.startswith(str(self.folder)) and re.search("/mirrors/.*/files$", path)]
 
     @contextlib.contextmanager
     def mounted_by_hand(self, image):
@@ -107,5 +107,5 @@ class LateHosts(MirrorHosts):
         self.until_all_are_alive()
 
 
-def mirror_hosts(longshore, count, kind=MirrorHosts):
-    return running_hosts(longshore, count, DISK_GIB, kind, lossy=True)
+def mirror_hosts(longshore, count, kind=MirrorHosts, is_lossy=True):
+    return running_hosts(longshore, count, DISK_GIB, kind, lossy=is_lossy)

@@ -45,7 +45,7 @@ class Copy:
     def __init__(self, longshore, number, folder, links, log):
         self.longshore, self.number, self.folder, self.links, self.log = longshore, number, folder, links, log
         self.member = {"node": number, "copy": number}
-        self.files, self.image = folder / "files", folder / "image"
+        self.files, self.view, self.image = folder / "files", folder / "view", folder / "image"
         self.keeper = None
 
     def create(self, record, size=IMAGE_BYTES):
@@ -121,7 +121,7 @@ class Copy:
         if self.keeper:
             self.keeper.wait(LIMIT_S)
             self.keeper = None
-        subprocess.run(["umount", "--lazy", self.files], capture_output=True)
+        subprocess.run(["umount", "--lazy", self.view, self.files], capture_output=True)
 
     def require_clean_file_system(self):
         """The copy must be stopped, and its journal empty."""

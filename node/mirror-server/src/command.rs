@@ -7,7 +7,6 @@ use clap::Parser;
 use longshore_mirror::{CopyId, Record};
 
 use crate::error::Result;
-use crate::folder::MOUNT_POINT;
 use crate::settings::Settings;
 use crate::space::GROUP_BYTES;
 use crate::{ext4, files, keeper, mounter, server};
@@ -62,7 +61,7 @@ fn run(command: Command) -> Result<ExitCode> {
             return server::run(&settings.folder, &settings.links, &memory);
         }
         Command::Mounter(settings) => mounter::run(&settings)?,
-        Command::Unmounter(settings) => ext4::detach(&settings.folder.join(MOUNT_POINT)),
+        Command::Unmounter(settings) => ext4::detach_all(&settings.folder),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -17,6 +17,8 @@ pub(crate) const LINE_BYTES_MAX: usize = 8 << 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// The keeper replaces a server that does not answer within this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// A view ends unless a caller keeps it within this time. So a dead node leaves none behind.
+pub const VIEW_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// What a caller asks of the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +43,20 @@ pub enum Order {
     },
     /// The mounter has made the file system.
     NoteFormatted,
+    /// Freezes the blocks of the mounted image, for a backup. `id` is new, and not 0.
+    TakeView {
+        id: u64,
+    },
+    /// Refused once the view has ended.
+    KeepView {
+        id: u64,
+    },
+    NoteViewMounted {
+        id: u64,
+    },
+    EndView {
+        id: u64,
+    },
     /// Replaces the server by the program that is installed now. The mount stays.
     Restart,
     /// Unmounts, and ends all processes.
@@ -64,6 +80,13 @@ pub enum Mount {
     },
 }
 
+/// A frozen view of the image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ViewState {
+    pub id: u64,
+    pub is_mounted: bool,
+}
+
 /// The state of a copy and of its processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
@@ -72,6 +95,7 @@ pub struct Report {
     pub process: u32,
     pub status: Status,
     pub mount: Mount,
+    pub view: Option<ViewState>,
     pub wants_mount: bool,
     pub wants_stop: bool,
     /// How many flushes the kernel has sent.
@@ -94,6 +118,7 @@ pub struct Answer<R = Report> {
 pub(crate) struct Essentials {
     pub(crate) flushes: u64,
     pub(crate) status: EssentialStatus,
+    pub(crate) view: Option<ViewState>,
 }
 
 /// See [`Essentials`].

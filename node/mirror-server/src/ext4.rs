@@ -14,6 +14,8 @@ use rustix::io::Errno;
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, UnmountFlags};
 
 use crate::error::{Context, Error, Result};
+use crate::folder::{MOUNT_POINT, VIEW_MOUNT_POINT};
+use crate::fuse::VIEW_FLAG;
 use crate::kernel;
 use crate::space::Usage;
 
@@ -43,14 +45,23 @@ pub(crate) struct LoopDevice {
 
 impl LoopDevice {
     pub(crate) fn attach(fuse_file: &Path) -> Result<Self> {
+        Self::attach_with(fuse_file, OFlags::DIRECT)
+    }
+
+    /// A device with the server's present view, in place of the image.
+    pub(crate) fn attach_view(fuse_file: &Path) -> Result<Self> {
+        Self::attach_with(fuse_file, OFlags::DIRECT | VIEW_FLAG)
+    }
+
+    fn attach_with(fuse_file: &Path, flags: OFlags) -> Result<Self> {
         let mut options = File::options();
         options.read(true).write(true);
         let control = options
             .open("/dev/loop-control")
             .cannot("open /dev/loop-control")
             .map_err(|error| error.hint("mirrored volumes need loop devices: run `modprobe loop`"))?;
-        let direct = OFlags::DIRECT.bits().cast_signed();
-        let backing = options.clone().custom_flags(direct).open(fuse_file).cannot("open the FUSE file")?;
+        let flags = flags.bits().cast_signed();
+        let backing = options.clone().custom_flags(flags).open(fuse_file).cannot("open the FUSE file")?;
         // The loop device takes the size that the kernel has cached, which is 0 before a `stat`.
         backing.metadata().cannot("read the size of the image")?;
 
@@ -125,18 +136,28 @@ impl LoopDevice {
 
     /// Mounts the file system at no path, so that no other process can get hold of it.
     pub(crate) fn mount(&self) -> Result<Ext4> {
-        let mounted = self.mount_detached().cannot("mount the image");
+        self.mount_with("rw")
+    }
+
+    /// This still replays the journal.
+    pub(crate) fn mount_read_only(&self) -> Result<Ext4> {
+        self.mount_with("ro")
+    }
+
+    fn mount_with(&self, access: &str) -> Result<Ext4> {
+        let mounted = self.mount_detached(access).cannot("mount the image");
         let mount = mounted
             .map_err(|error| error.hint("nothing was formatted or repaired; `dmesg` may have the cause"))?;
         let root = rustix::fs::openat(&mount, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
         Ok(Ext4 { root: root.cannot("open the file system")?.into(), mount })
     }
 
-    fn mount_detached(&self) -> io::Result<OwnedFd> {
+    fn mount_detached(&self, access: &str) -> io::Result<OwnedFd> {
         let context = rustix::mount::fsopen("ext4", FsOpenFlags::FSOPEN_CLOEXEC)?;
         rustix::mount::fsconfig_set_string(&context, "source", self.path())?;
         rustix::mount::fsconfig_set_string(&context, "errors", "remount-ro")?;
         rustix::mount::fsconfig_set_flag(&context, "noinit_itable")?;
+        rustix::mount::fsconfig_set_flag(&context, access)?;
         rustix::mount::fsconfig_create(&context)?;
         Ok(rustix::mount::fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?)
     }
@@ -203,4 +224,11 @@ pub(crate) fn detach(mount_point: &Path) {
     while rustix::mount::unmount(mount_point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).is_ok() {}
     // This also drops the copies of the mount that private mount namespaces have got by accident.
     let _ = fs::remove_dir(mount_point);
+}
+
+/// The same for all file systems of the copy in `folder`.
+pub(crate) fn detach_all(folder: &Path) {
+    for mount_point in [VIEW_MOUNT_POINT, MOUNT_POINT] {
+        detach(&folder.join(mount_point));
+    }
 }

@@ -17,7 +17,15 @@ pub(crate) const IMAGE: &str = "image";
 pub(crate) const HEADER: &str = "header";
 /// Where the home mounts its image. It exists only then, so nothing starts without the data.
 pub const MOUNT_POINT: &str = "files";
+/// Where the home mounts a frozen view of its image, read-only.
+pub const VIEW_MOUNT_POINT: &str = "view";
+pub(crate) const SAVED_CHUNKS_EXTENSION: &str = "chunks";
 pub(crate) const CONTROL_SOCKET: &str = "control.sock";
+
+/// The name of the file with what was overwritten since a view was taken.
+pub(crate) fn saved_chunks_file(view: u64) -> String {
+    format!("{view:016x}.{SAVED_CHUNKS_EXTENSION}")
+}
 
 /// The name of a copy's socket in the folder of links.
 pub(crate) fn link_socket(copy: longshore_mirror::CopyId) -> String {

@@ -15,8 +15,7 @@ use rustix::process::Signal;
 
 use crate::control::Mount;
 use crate::error::{Context, Error, Result};
-use crate::ext4::detach;
-use crate::folder::MOUNT_POINT;
+use crate::ext4::detach_all;
 use crate::fuse;
 use crate::log::{Entry, Log};
 use crate::notes::{
@@ -86,7 +85,7 @@ pub(crate) fn run(settings: Settings) -> Result<()> {
     // The children inherit it. Without the right to it, the protocol still loses nothing.
     let _ = std::fs::write("/proc/self/oom_score_adj", "-1000");
 
-    let mount_point = settings.folder.join(MOUNT_POINT);
+    let folder = settings.folder.clone();
     let estate = Estate {
         program: std::env::current_exe().cannot("find this program")?,
         fuse: fuse::open_device()?,
@@ -95,7 +94,7 @@ pub(crate) fn run(settings: Settings) -> Result<()> {
         settings,
     };
     // A keeper that was killed has left a mount whose requests all fail.
-    detach(&mount_point);
+    detach_all(&folder);
 
     let keeper = Keeper {
         server: estate.start_server(&estate.program, &KeeperNote::default())?,
@@ -112,7 +111,7 @@ pub(crate) fn run(settings: Settings) -> Result<()> {
     };
     // The connection ends with the keeper and its server, so the unmount cannot wait for them.
     let ended = keeper.keep();
-    detach(&mount_point);
+    detach_all(&folder);
     ended
 }
 

@@ -14,6 +14,7 @@ use crate::folder::MOUNT_POINT;
 use crate::notes::{KeeperNote, Line, Received};
 use crate::settings::Settings;
 use crate::space::GROUP_BYTES;
+use crate::viewer;
 
 /// Programs that never sync would otherwise lose all that the page cache holds: half a minute.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +55,12 @@ impl Mounter<'_> {
 
         let mount_point = self.settings.folder.join(MOUNT_POINT);
         file_system.attach(&mount_point)?;
-        let kept = self.keep(&file_system);
+        let kept = std::thread::scope(|threads| {
+            let folder = &self.settings.folder;
+            let (_stop, stopped) = std::sync::mpsc::channel();
+            threads.spawn(move || viewer::run(folder, Path::new(FUSE_FILE), &stopped));
+            self.keep(&file_system)
+        });
         ext4::detach(&mount_point);
         kept
     }

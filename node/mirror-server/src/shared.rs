@@ -1,6 +1,6 @@
 //! The memory that a server leaves to its successor: the request in progress, the flushes that
-//! wait, and the dirty map. The keeper holds it, so it survives a crash or an upgrade of the
-//! server.
+//! wait, the dirty map, and the view. The keeper holds it, so it survives a crash or an upgrade of
+//! the server.
 //!
 //! The kernel hands out each request once. So the server reads it straight into this memory, and
 //! reads no other one until it has answered, or has listed it as a waiting flush. A successor
@@ -15,10 +15,10 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use longshore_mirror::{BLOCK_BYTES, IMAGE_BYTES_MAX, Memory, Tuning, WRITE_BYTES_MAX, memory_words};
 
-use crate::kernel;
+use crate::{kernel, view};
 
 /// Changes with the meaning of any byte. It is the first byte of the memory.
-const LAYOUT_VERSION: u8 = 1;
+const LAYOUT_VERSION: u8 = 2;
 /// A request's header and the arguments of a write. They end the first block, so that the data of a
 /// write is aligned for direct I/O.
 pub(crate) const HEAD_BYTES: usize = 80;
@@ -48,8 +48,15 @@ pub(crate) struct Journal {
     used_bytes: usize,
 }
 
+/// The parts of the memory.
+pub(crate) struct Shared {
+    pub(crate) journal: Journal,
+    pub(crate) dirty_map: Memory,
+    pub(crate) view: &'static [AtomicU64],
+}
+
 /// Maps the memory. `None`: a server with another layout has used it.
-pub(crate) fn open(file: File) -> io::Result<Option<(Journal, Memory)>> {
+pub(crate) fn open(file: File) -> io::Result<Option<Shared>> {
     let mut version = [0];
     file.read_at(&mut version, 0)?;
     if version != [0] && version != [LAYOUT_VERSION] {
@@ -64,9 +71,12 @@ pub(crate) fn open(file: File) -> io::Result<Option<(Journal, Memory)>> {
 
     // Only the pages in use take memory.
     let dirty_words = memory_words(IMAGE_BYTES_MAX / Tuning::DEFAULT.chunk_bytes as u64);
-    let kernel::Mapping { bytes, words } = kernel::map(file, BYTES, DIRTY_MAP + dirty_words)?;
-    let (words, dirty_map) = words.split_at(DIRTY_MAP);
-    Ok(Some((Journal { bytes, words, used_bytes: WRITE_BYTES_MAX }, Box::new(dirty_map))))
+    let kernel::Mapping { bytes, words } =
+        kernel::map(file, BYTES, DIRTY_MAP + dirty_words + view::MEMORY_WORDS)?;
+    let (words, rest) = words.split_at(DIRTY_MAP);
+    let (dirty_map, view) = rest.split_at(dirty_words);
+    let journal = Journal { bytes, words, used_bytes: WRITE_BYTES_MAX };
+    Ok(Some(Shared { journal, dirty_map: Box::new(dirty_map), view }))
 }
 
 impl Journal {
@@ -171,7 +181,7 @@ mod tests {
 
     #[test]
     fn request_that_the_kernel_has_not_finished_is_not_whole() {
-        let (mut journal, _) = open(tempfile::tempfile().unwrap()).unwrap().unwrap();
+        let mut journal = open(tempfile::tempfile().unwrap()).unwrap().unwrap().journal;
         // The second round has the data of the first in the buffer.
         for data_bytes in [3 * BLOCK_BYTES, 2 * BLOCK_BYTES + 512] {
             journal.arm();

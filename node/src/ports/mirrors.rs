@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 pub use longshore_mirror::{Contents, CopyId, Doubt, Progress, Record, Role, Status, Trouble};
-pub use longshore_mirror_server::{Answer, GROUP_BYTES, Mount, Order, Report};
+pub use longshore_mirror_server::{Answer, GROUP_BYTES, Mount, Order, Report, VIEW_KEPT_FOR, ViewState};
 use longshore_volumes::VolumeFiles;
 
 use crate::docker::{BoxFuture, EngineError};
@@ -55,6 +55,9 @@ pub trait MirrorHost: Send + Sync + 'static {
 
     /// The files of a volume in the mounted image. It needs no engine.
     fn open<'a>(&'a self, volume: ImageVolume<'a>) -> CopyResult<'a, Arc<dyn VolumeFiles>>;
+
+    /// The same in the image's view, which must be mounted.
+    fn open_in_the_view<'a>(&'a self, volume: ImageVolume<'a>) -> CopyResult<'a, Arc<dyn VolumeFiles>>;
 
     /// Returns when all that was written to the mounted image is synced.
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()>;

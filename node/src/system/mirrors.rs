@@ -271,6 +271,11 @@ impl MirrorHost for LocalMirrors {
         Box::pin(blocking(move || Ok(Arc::new(RealVolume::open(&path)?) as _)))
     }
 
+    fn open_in_the_view<'a>(&'a self, volume: ImageVolume<'a>) -> CopyResult<'a, Arc<dyn VolumeFiles>> {
+        let path = self.folder(volume.copy).join(server::VIEW_MOUNT_POINT).join(volume.folder);
+        Box::pin(blocking(move || Ok(Arc::new(RealVolume::open(&path)?) as _)))
+    }
+
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()> {
         let mount_point = self.folder(copy).join(server::MOUNT_POINT);
         Box::pin(blocking(move || Ok(rustix::fs::syncfs(File::open(mount_point)?)?)))

@@ -7,7 +7,7 @@ pub(super) const SKIP_SECOND_PASS: Mutant = Mutant {
     name: "skip-second-pass",
     description: "a point lacks what was written between its first pass and the pause",
     class: BugClass::SilentCorruption,
-    plant: InjectionPoint::Hook(&["node/src/points/capture.rs"]),
+    plant: InjectionPoint::Hook(&["node/src/points/capture/mod.rs"]),
     exposed_by: "A write during a point.",
     profiles: &[Profile::Points],
 };

@@ -100,6 +100,16 @@ impl MemoryVolume {
         self.state.lock().can_clone = can_clone;
     }
 
+    /// Another volume with the files that this one has now.
+    #[must_use]
+    pub fn snapshot(&self) -> Self {
+        let nodes = self.state.lock().nodes.clone();
+        Self {
+            state: Arc::new(Mutex::new(State { nodes, ..State::default() })),
+            clock: Arc::clone(&self.clock),
+        }
+    }
+
     /// Forgets what was not synced.
     pub fn lose_power(&self) {
         let mut state = self.state.lock();

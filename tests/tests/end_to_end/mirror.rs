@@ -19,6 +19,13 @@ fn image_is_served_through_kills_upgrades_and_failovers() {
 }
 
 #[test]
+fn view_of_an_image_stays_frozen_and_harms_no_write() {
+    if have(Tool::Root) {
+        run_suite("mirror", &["viewing"]);
+    }
+}
+
+#[test]
 fn copies_reach_each_other_through_proxies() {
     if have(Tool::Root) {
         run_suite("mirror", &["linking", "proxies"]);

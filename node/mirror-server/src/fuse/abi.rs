@@ -33,10 +33,18 @@ pub(super) struct Head {
     pub(super) opcode: u32,
     pub(super) unique: u64,
     _caller: [u64; 3],
-    _handle: u64,
+    /// `fuse_fsync_in` begins with it too, and `fuse_open_in` has its flags here.
+    pub(super) handle: u64,
     pub(super) offset: u64,
     pub(super) size: u32,
     _flags: [u32; 5],
+}
+
+impl Head {
+    pub(super) fn open_flags(&self) -> u32 {
+        let [first, second, third, fourth, ..] = self.handle.to_ne_bytes();
+        u32::from_ne_bytes([first, second, third, fourth])
+    }
 }
 
 #[derive(Debug, IntoBytes, Immutable)]

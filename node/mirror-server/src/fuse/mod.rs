@@ -1,4 +1,5 @@
-//! A FUSE file system whose root is one file: the image, as the replica shows it.
+//! A FUSE file system whose root is one file: the image, as the replica shows it. A process that
+//! opens it with [`VIEW_FLAG`] gets the present view instead, and the view's id is its handle.
 
 mod abi;
 mod blocks;
@@ -8,6 +9,7 @@ use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use longshore_mirror::{BLOCK_BYTES, FlushTicket, Replica, WRITE_BYTES_MAX};
+use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags};
 use zerocopy::{FromBytes, IntoBytes};
@@ -15,11 +17,15 @@ use zerocopy::{FromBytes, IntoBytes};
 use self::abi::Head;
 use crate::error::{Context, Result};
 use crate::shared::{HEAD_BYTES, Journal};
+use crate::view::View;
 
 /// A regular file for its owner alone.
 const MODE: u32 = 0o100_600;
 /// Requests that the kernel may queue, so that the server finds the next one without a wake-up.
 const QUEUED_MAX: u16 = 64;
+/// The kernel passes it on, and it has no other effect on this file.
+pub(crate) const VIEW_FLAG: OFlags = OFlags::NOATIME;
+const IMAGE_HANDLE: u64 = 0;
 
 pub(crate) const NEEDS_FUSE: &str =
     "mirrored volumes need root and FUSE: run `modprobe fuse`, or give this container the device";
@@ -78,6 +84,7 @@ pub(crate) struct Served {
 pub(crate) struct Device {
     file: File,
     journal: Journal,
+    pub(crate) view: View,
     flushes: Vec<WaitingFlush>,
     connection: Connection,
 }
@@ -85,10 +92,15 @@ pub(crate) struct Device {
 impl Device {
     /// Takes over a connection, and finishes what an earlier server has left. `None`: that server
     /// was killed while the kernel gave it a write, which has then failed.
-    pub(crate) fn resume(file: File, journal: Journal, replica: &mut Replica) -> Result<Option<Self>> {
+    pub(crate) fn resume(
+        file: File,
+        journal: Journal,
+        view: View,
+        replica: &mut Replica,
+    ) -> Result<Option<Self>> {
         let waiting = |unique| WaitingFlush { unique, ticket: replica.flush().ok() };
         let flushes = journal.waiting_flushes().map(waiting).collect();
-        let mut device = Self { file, journal, flushes, connection: Connection::NotMounted };
+        let mut device = Self { file, journal, view, flushes, connection: Connection::NotMounted };
 
         let head = device.head();
         if device.journal.is_armed() && head.len != 0 {
@@ -164,7 +176,7 @@ impl Device {
 
     /// Carries out the request in the journal. Doing so twice has the effect of once.
     fn carry_out(&mut self, replica: &mut Replica) -> Result<()> {
-        let Head { len, opcode, unique, offset, size, .. } = self.head();
+        let head @ Head { len, opcode, unique, handle, offset, size, .. } = self.head();
         let answer = |bytes: &[u8]| reply(&self.file, unique, Ok(bytes));
         let length = size as usize;
 
@@ -174,16 +186,26 @@ impl Device {
             }
             abi::READ if length <= WRITE_BYTES_MAX => {
                 let data = self.journal.data(length);
-                let read = blocks::read(replica, offset, data).map_err(|_| Errno::IO);
+                let read = match handle {
+                    IMAGE_HANDLE => blocks::read(replica, offset, data).map_err(|_| Errno::IO),
+                    view => self.view.read(view, replica, offset, data).map_err(|_| Errno::IO),
+                };
                 reply(&self.file, unique, read.map(|()| &*data))
             }
             abi::WRITE if length <= WRITE_BYTES_MAX && len as usize == HEAD_BYTES + length => {
-                let written =
-                    blocks::write(replica, offset, self.journal.data(length)).map_err(|_| Errno::IO);
+                let data = self.journal.data(length);
+                let written = if handle == IMAGE_HANDLE {
+                    self.view.prepare_for_a_write(replica, offset, length);
+                    blocks::write(replica, offset, data).map_err(|_| Errno::IO)
+                } else {
+                    self.view.write(handle, replica, offset, data).map_err(|_| Errno::IO)
+                };
                 let count = abi::WriteOut { size, padding: 0 };
                 reply(&self.file, unique, written.map(|()| count.as_bytes()))
             }
             abi::READ | abi::WRITE => reply(&self.file, unique, Err(Errno::INVAL)),
+            // A view does not outlast a power cut.
+            abi::FSYNC if handle != IMAGE_HANDLE => answer(&[]),
             // After `ENOSYS`, the kernel would report every later flush as done without asking.
             abi::FSYNC => {
                 if self.journal.add_flush(unique) {
@@ -196,7 +218,12 @@ impl Device {
             // Setting the size changes nothing, but makes the kernel take over the present one.
             abi::GETATTR | abi::SETATTR => answer(attributes(replica.status().size).as_bytes()),
             abi::OPEN => {
-                answer(abi::OpenOut { open_flags: abi::FOPEN_DIRECT_IO, ..Default::default() }.as_bytes())
+                let wants_view = head.open_flags() & VIEW_FLAG.bits() != 0;
+                let handle =
+                    if wants_view { self.view.state().map(|view| view.id) } else { Some(IMAGE_HANDLE) };
+                let opened =
+                    handle.map(|fh| abi::OpenOut { fh, open_flags: abi::FOPEN_DIRECT_IO, padding: 0 });
+                reply(&self.file, unique, opened.as_ref().map(IntoBytes::as_bytes).ok_or(Errno::NOENT))
             }
             abi::STATFS => {
                 answer(abi::StatfsOut { bsize: BLOCK_BYTES as u32, ..Default::default() }.as_bytes())

@@ -30,7 +30,8 @@ use crate::fuse::{Connection, Device};
 use crate::notes::{
     EXIT_FAILED_WRITE, EXIT_OTHER_LAYOUT, EXIT_RESTART, KeeperNote, Line, Received, ServerNote,
 };
-use crate::shared;
+use crate::shared::{self, Shared};
+use crate::view::View;
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 /// The kernel's requests and the protocol's steps take turns of at most this long, plus one call.
@@ -86,7 +87,7 @@ pub(crate) fn run(folder: &Path, links: &Path, memory: &Path) -> Result<ExitCode
         rustix::mm::mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT);
 
     let opened = File::options().read(true).write(true).open(memory).and_then(shared::open);
-    let Some((journal, dirty_map)) = opened.cannot("map the shared memory")? else {
+    let Some(Shared { journal, dirty_map, view }) = opened.cannot("map the shared memory")? else {
         return Ok(EXIT_OTHER_LAYOUT.into());
     };
     let files = Files::open(folder).cannot("open the copy")?;
@@ -94,7 +95,7 @@ pub(crate) fn run(folder: &Path, links: &Path, memory: &Path) -> Result<ExitCode
         .map_err(|error| Error::new(format!("cannot open the copy {}: {error}", folder.display())))?;
     let fuse = std::io::stdin().as_fd().try_clone_to_owned().cannot("take over /dev/fuse")?;
 
-    let Some(device) = Device::resume(fuse.into(), journal, &mut replica)? else {
+    let Some(device) = Device::resume(fuse.into(), journal, View::resume(folder, view), &mut replica)? else {
         return Ok(EXIT_FAILED_WRITE.into());
     };
 
@@ -222,6 +223,7 @@ impl Server {
 
     fn tick(&mut self) {
         self.replica.tick(unix_ms());
+        self.device.view.tick();
         // Ticks that a stall has swallowed are not made up for.
         self.next_tick = Instant::now() + TICK;
         let _ = self.listen();
@@ -300,6 +302,16 @@ impl Server {
                 replica.grow(size).map_err(|why| format!("the image cannot grow: {why}"))?
             }
             Order::NoteFormatted => replica.note_formatted().map_err(|why| why.to_string())?,
+            Order::TakeView { id } => {
+                if id == 0 || !matches!(self.mount, Mount::Mounted { .. }) {
+                    return Err("only a mounted image has views, and their ids are not 0".to_owned());
+                }
+                let taken = self.device.view.take(id, replica.status().size);
+                taken.map_err(|why| format!("cannot take a view of the image: {why}"))?;
+            }
+            Order::KeepView { id } => self.device.view.keep(id).map_err(|why| why.to_string())?,
+            Order::NoteViewMounted { id } => self.device.view.note_mounted(id),
+            Order::EndView { id } => self.device.view.end_if_it_is(id),
             Order::Restart => self.wishes.restart = true,
             Order::Stop => self.wishes.stop = true,
         }
@@ -312,6 +324,7 @@ impl Server {
             process: std::process::id(),
             status: self.replica.status(),
             mount: self.mount.clone(),
+            view: self.device.view.state(),
             wants_mount: self.device.journal().wants_mount(),
             wants_stop: self.wishes.stop,
             flushes: self.device.journal().flush_count(),

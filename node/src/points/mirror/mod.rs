@@ -110,7 +110,7 @@ impl Points {
     }
 
     /// Gives an order to the server of a copy on this host. A refusal is an error too.
-    async fn order_copy(&self, copy: CopyId, order: Order) -> Result<Report, CopyError> {
+    pub(super) async fn order_copy(&self, copy: CopyId, order: Order) -> Result<Report, CopyError> {
         let answer = self.mirror_host()?.order(copy, order).await?;
         answer.refusal.map_or(Ok(answer.report), |why| Err(CopyError::Host(why)))
     }

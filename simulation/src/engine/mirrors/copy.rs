@@ -49,6 +49,7 @@ pub(super) struct Keeper {
     pub(super) replica: Replica,
     /// The mounted folders, with their unsynced writes.
     pub(super) folders: BTreeMap<String, MemoryVolume>,
+    pub(super) view: Option<View>,
     mount: Mount,
     wants_mount: bool,
     /// The tick by which it ends.
@@ -57,6 +58,12 @@ pub(super) struct Keeper {
     mounts_at: u64,
     written: Folders,
     commits: u64,
+}
+
+/// Frozen copies of the mounted folders. It is mounted at once.
+pub(super) struct View {
+    id: u64,
+    pub(super) folders: BTreeMap<String, MemoryVolume>,
 }
 
 pub(super) fn new_folder() -> MemoryVolume {
@@ -88,6 +95,7 @@ impl ImageCopy {
             number,
             replica: replica.expect("nothing damages a header"),
             folders: BTreeMap::new(),
+            view: None,
             mount: Mount::Unmounted,
             wants_mount: false,
             stops_at: None,
@@ -146,6 +154,7 @@ impl ImageCopy {
             process: keeper.number as u32,
             status: Status { size: self.size, ..keeper.replica.status() },
             mount: keeper.mount.clone(),
+            view: keeper.view.as_ref().map(|view| ViewState { id: view.id, is_mounted: true }),
             wants_mount: keeper.wants_mount,
             wants_stop: keeper.stops_at.is_some(),
             flushes: keeper.commits,
@@ -164,6 +173,15 @@ impl Keeper {
     fn obey(&mut self, order: Order) -> Result<(), String> {
         match order {
             Order::Look | Order::Restart | Order::NoteFormatted | Order::Grow { .. } => {}
+            Order::TakeView { .. } if !self.is_mounted() => return Err("it is not mounted".into()),
+            Order::TakeView { id } => {
+                let folders = self.folders.iter().map(|(name, files)| (name.clone(), files.snapshot()));
+                self.view = Some(View { id, folders: folders.collect() });
+            }
+            Order::KeepView { id } | Order::NoteViewMounted { id } => {
+                self.view.as_ref().filter(|view| view.id == id).ok_or("the view has ended")?;
+            }
+            Order::EndView { id } => drop(self.view.take_if(|view| view.id == id)),
             Order::Observe(record) => self.replica.observe(record),
             Order::Mount => self.wants_mount = true,
             Order::Seal { version } => drop(self.replica.seal(version).map_err(|why| why.to_string())?),

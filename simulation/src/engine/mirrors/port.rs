@@ -148,6 +148,25 @@ impl MirrorHost for HostEngine {
         Box::pin(std::future::ready(self.open_files(volume.name).map_err(lacks)))
     }
 
+    fn open_in_the_view<'a>(
+        &'a self,
+        volume: ImageVolume<'a>,
+    ) -> CopyResult<'a, std::sync::Arc<dyn longshore_volumes::VolumeFiles>> {
+        Box::pin(async move {
+            sleep_global(WORK_TIME).await;
+            let files = with(|mirrors| {
+                mirrors
+                    .mounted((self.host(), volume.copy))?
+                    .view
+                    .as_ref()?
+                    .folders
+                    .get(volume.folder)
+                    .cloned()
+            });
+            Ok(std::sync::Arc::new(files.ok_or_else(|| lacks("the view lacks the folder"))?) as _)
+        })
+    }
+
     fn sync(&self, copy: CopyId) -> CopyResult<'_, ()> {
         Box::pin(async move {
             let key = (self.host(), copy);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::mem;
+use std::sync::Arc;
 
 use super::{Pending, Round, SETTLED_AFTER, Scanner, Volume};
 use crate::files::{Kind, Listed, VolumeFiles};
@@ -50,6 +51,16 @@ impl Scanner {
             self.replace_tree(at, listed);
         }
         Ok(self.unread().map(|file| self.entry(file).stat.size).sum())
+    }
+
+    /// Lets the following rounds read frozen copies of the volumes, which come in the same order.
+    /// `synced_ns`: what [`VolumeFiles::sync`] has returned just before the copies were made.
+    pub fn read_from_copies(&mut self, copies: Vec<Arc<dyn VolumeFiles>>, synced_ns: i128) {
+        assert_eq!(copies.len(), self.volumes.len());
+        for (volume, files) in self.volumes.iter_mut().zip(copies) {
+            volume.files = files;
+            volume.settled_before = synced_ns - SETTLED_AFTER.as_nanos() as i128;
+        }
     }
 
     /// Replaces the tree of a volume by one with the listed files, and notes what has to be read.

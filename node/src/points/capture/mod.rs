@@ -4,6 +4,8 @@
 //! Each pass over the volumes is a *round*. A file that was written shortly before a round is
 //! *unsettled*: its times cannot prove that it is unchanged, so the next round reads it again.
 
+mod frozen;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -117,6 +119,8 @@ impl Attempt {
             capture.without_engine().await?
         } else if consistency == Consistency::Stop {
             capture.with_a_stop().await?
+        } else if let Some(note) = capture.image_to_freeze() {
+            Box::pin(capture.with_a_view(&note)).await?
         } else if !Box::pin(capture.take_tars()).await? {
             // `take_tars` has run the `tar` hooks, and found no file left to read from the disk.
             capture.with_only_tars().await?
@@ -172,6 +176,12 @@ impl Attempt {
         let is_project = self.info.is_project() || !reason.has_data();
         let has_target = self.points.target_of(&self.info.session, is_project).is_some();
         if has_target { Scope::FilesAndImages } else { Scope::Files }
+    }
+
+    /// The session with its state, while its containers are paused.
+    async fn state_in_pause(&self) -> Result<SessionInfo, Failure> {
+        let late = Failure::transient("the session's group did not answer during the pause");
+        Runtime::timeout(STATE_TIMEOUT, self.reread_with_values()).await.map_err(|_| late)?
     }
 
     /// Freezes the caches, and downloads their keys at once.
@@ -390,10 +400,15 @@ impl<'a> Capture<'a> {
         Ok(())
     }
 
+    /// As users know them.
+    fn volume_names(&self) -> String {
+        let session = &self.attempt.info.session;
+        Vec::from_iter(self.volumes.iter().map(|name| session.given_name(name))).join(", ")
+    }
+
     /// Lists the files that a round has to read.
     async fn begin(&mut self, round: Round) -> Result<(), Failure> {
-        let session = &self.attempt.info.session;
-        let names = Vec::from_iter(self.volumes.iter().map(|name| session.given_name(name))).join(", ");
+        let names = self.volume_names();
         let what = if round == Round::Running { names } else { format!("the last changes of {names}") };
         // Planted bug: the point lacks what was written since the last round.
         longshore_core::mutant!("skip-second-pass" => if round != Round::Running { return Ok(()) });
@@ -558,10 +573,7 @@ impl<'a> Capture<'a> {
         // volumes. `freeze` makes each cache set its keys aside, and `fetch_caches` downloads them.
         // `mapped` lists the memory-mapped files, whose times may not show a write.
         let changes = self.read_in_pause(method, Round::AtRest { mapped: pause.mapped() }, began);
-        let state = async {
-            let late = Failure::transient("the session's group did not answer during the pause");
-            Runtime::timeout(STATE_TIMEOUT, attempt.reread_with_values()).await.map_err(|_| late)?
-        };
+        let state = attempt.state_in_pause();
         let (read, frozen) = join(try_join(Box::pin(changes), state), attempt.freeze(&namespaces)).await;
         // The pause ends before any error is returned.
         let stayed_paused = pause.end().await;

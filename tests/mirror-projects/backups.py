@@ -1,0 +1,76 @@
+"""Backups of a mirrored project come from a frozen view, so its writers hardly wait. SCALE is pgbench's: 70 is about 1 GiB."""
+
+import os
+import subprocess
+import time
+
+from checks import eventually, same
+from compose_project import Project
+
+HOSTS = 3
+# They are too slow for this much data.
+HAS_LOSSY_DISKS = False
+SCALE = int(os.environ.get("SCALE", 70))
+FILES = int(os.environ.get("FILES", 200_000))
+PAUSE_MAX_MS = 200
+PGBENCH = "exec postgres pgbench --username=postgres"
+
+
+def set_up(hosts):
+    shop = hosts.shop = Project(hosts, "shop", "postgres")
+    # The load fills the image faster than it grows. The checks take all backups themselves.
+    shop.settings = {"mirror": {"size": f"{3072 + 40 * SCALE}m"}, "backup": False}
+    shop.start(on=1)
+
+
+def back_up(shop):
+    """Returns the point, when it began, and what it has cost the project's clients."""
+    shop.until_mirrored()
+    with shop.writing():
+        began = time.monotonic()
+        point = shop.view("backup")
+        shop.until_written()
+    assert "LONGSHORE_MEASURE" not in os.environ or point["paused_ms"] <= PAUSE_MAX_MS, point
+    return point, began, f"paused for {point['paused_ms']} ms; the longest write took {shop.longest_write_s(began):.2f} s"
+
+
+def restore(shop, point, backed_up):
+    """The clients check their data, with `pg_amcheck` too."""
+    shop.type(f"restore {point['id']} --yes")
+    lost = shop.lost()
+    same([write for write in lost if write.acknowledged < backed_up], [])
+    shop.require_loss_of(lost)
+
+
+def sum_of(shop, column, table):
+    query = f"SELECT sum({column}) FROM pgbench_{table}"
+    return shop.hosts.run_in("shop", "postgres", "psql", "--username=postgres", "-Atc", query).strip()
+
+
+def check_busy_database_is_saved_at_one_moment(hosts):
+    shop = hosts.shop
+    shop.type(f"{PGBENCH} --initialize --quiet --scale={SCALE}")
+    with subprocess.Popen(shop.command(f"{PGBENCH} --client=4 --time=3600"), stderr=subprocess.DEVNULL) as load:
+        try:
+            eventually(lambda: sum_of(shop, "delta", "history"))
+            point, began, result = back_up(shop)
+        finally:
+            load.kill()
+    restore(shop, point, began)
+    sums = {sum_of(shop, *it) for it in (("abalance", "accounts"), ("bbalance", "branches"), ("delta", "history"))}
+    same(len(sums), 1)
+    return f"{point['bytes'] >> 20} MiB: {result}"
+
+
+def check_many_files_need_no_long_pause(hosts):
+    shop = hosts.shop
+    script = f"mkdir /thumbnails/many; cd /thumbnails/many; busybox seq {FILES} | while read name; do echo $name >$name; done"
+    hosts.run_in("shop", "app", "sh", "-c", script)
+    results = []
+    for _ in range(2):
+        point, began, result = back_up(shop)
+        results.append(result)
+    hosts.run_in("shop", "app", "busybox", "rm", "-r", "/thumbnails/many")
+    restore(shop, point, began)
+    same(hosts.run_in("shop", "app", "sh", "-c", "busybox ls /thumbnails/many | busybox wc -l").strip(), str(FILES))
+    return f"{FILES} new files: {results[0]}; unchanged: {results[1]}"
