@@ -45,6 +45,7 @@ def check_last_row_survives_and_the_image_is_plain_ext4(reader):
     def write_and_cut():
         on(reader, "ash", "longshore exec db psql -U postgres -c 'create table orders as select 42 as id'")
         reader.machines.power_off("cedar")
+        reader.until("longshore exec db pg_isready -h 127.0.0.1", "accepting connections")
 
     def go_to_the_new_home():
         assert on(reader, "ash", "longshore exec db psql -U postgres -Atc 'select id from orders'") == "42\n"
@@ -53,5 +54,5 @@ def check_last_row_survives_and_the_image_is_plain_ext4(reader):
         image = on(reader, reader.host, "ls -t /var/lib/longshore/mirrors | head -1").strip()
         reader.stand_ins["5f0c2a91d37e4b68"] = image
 
-    reader.follow(PAGE, before={"project failover": write_and_cut, "ls -lt": go_to_the_new_home})
+    reader.follow(PAGE, before={"has lost power": write_and_cut, "ls -lt": go_to_the_new_home})
     assert on(reader, reader.host, "cat /mnt/shop_data.g*/PG_VERSION; umount /mnt") == "15\n"

@@ -13,7 +13,7 @@ HAS_LOSSY_DISKS = False
 SCALE = int(os.environ.get("SCALE", 70))
 FILES = int(os.environ.get("FILES", 200_000))
 PAUSE_MAX_MS = 200
-PGBENCH = "exec postgres pgbench --username=postgres"
+PGBENCH = "exec postgres env PGUSER=postgres pgbench"
 
 
 def set_up(hosts):
@@ -64,8 +64,8 @@ def check_busy_database_is_saved_at_one_moment(hosts):
 
 def check_many_files_need_no_long_pause(hosts):
     shop = hosts.shop
-    script = f"mkdir /thumbnails/many; cd /thumbnails/many; busybox seq {FILES} | while read name; do echo $name >$name; done"
-    hosts.run_in("shop", "app", "sh", "-c", script)
+    script = f"busybox seq {FILES} | while read number; do echo $number >file-$number; done"
+    hosts.run_in("shop", "app", "sh", "-c", f"mkdir /thumbnails/many; cd /thumbnails/many; {script}")
     results = []
     for _ in range(2):
         point, began, result = back_up(shop)

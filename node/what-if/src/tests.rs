@@ -4,7 +4,11 @@ use longshore_api::types::*;
 use longshore_api::what_if::page;
 use longshore_core::{GroupId, NodeId};
 use longshore_model::projects::{Deployment, Patience, ProjectChange};
-use longshore_model::sessions::{JobRequest, SessionChange, Task};
+use longshore_model::rehearsal::Rehearsal;
+use longshore_model::sessions::{
+    ImageCopyId, JobRequest, Member, MirrorSetting, MirroredImage, Mode, NO_LOSS_MS, Record, SessionChange,
+    Task,
+};
 
 use super::sample::{application, deployment};
 use super::*;
@@ -120,6 +124,51 @@ fn removal_of_a_host_is_not_advised_while_it_has_the_only_data_of_another_projec
         let finding = findings.iter().find(|it| it.project.as_deref() == Some("mail")).unwrap();
         assert_eq!(finding.afterwards.as_deref(), advice);
     }
+}
+
+/// `shop` runs on h3, allows no loss, and has its mirror on h2.
+fn mirrored(mode: Mode, in_sync: bool) -> Fleet {
+    with(3, &["db"], MAX_LOSS, |shop| {
+        let member = |node| Member { node, copy: ImageCopyId(node) };
+        let copy = &shop.copy;
+        let mut session = copy.session().unwrap().clone();
+        session.failover.as_mut().unwrap().max_loss_ms = NO_LOSS_MS;
+        *session.backup.settings.mirror = Some(MirrorSetting::default());
+        session.volumes.insert("data".to_owned(), "data".to_owned());
+        session.mirroring.images.push(MirroredImage {
+            record: Record { mirror: Some(member(2)), in_sync, ..Record::new(3, member(3), mode) },
+            size_bytes: 1 << 30,
+            volumes: session.volumes.clone(),
+            since: copy.at.time,
+            since_ms: 0,
+            faults: [].into(),
+            is_spare: false.into(),
+            superseded: None,
+        });
+        let runs = copy.runs().cloned().collect();
+        shop.copy =
+            Rehearsal { at: copy.at, ..Rehearsal::new(session, copy.project().cloned(), runs, copy.at.time) };
+    })
+}
+
+#[test]
+fn only_a_mirror_in_sync_takes_over_by_itself_and_loses_nothing() {
+    let shop = |fleet: &Fleet| dies(fleet, &[3]).projects.remove(0);
+    let ready = shop(&mirrored(Mode::Automatic, true));
+    assert_eq!(
+        (ready.comeback, ready.hosts, ready.loss_ms),
+        (Comeback::ByItself, vec!["h2".to_owned()], None)
+    );
+
+    let behind = shop(&mirrored(Mode::Automatic, false));
+    assert_eq!((behind.comeback, behind.loss_ms.is_some()), (Comeback::WhenYouAct, true));
+
+    let manual = dies(&mirrored(Mode::Manual, true), &[3]);
+    assert_eq!((manual.projects[0].comeback, manual.projects[0].loss_ms), (Comeback::WhenYouAct, None));
+    assert_eq!(
+        manual.findings[0].afterwards.as_deref(),
+        Some("longshore project failover shop --confirmed-off")
+    );
 }
 
 #[test]

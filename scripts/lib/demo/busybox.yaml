@@ -44,7 +44,7 @@ services:
         touch /www/index.html /data/rows
         cat >/www/cgi-bin/notes <<'CGI'
         #!/bin/sh
-        if [ "$$REQUEST_METHOD" = POST ]; then echo "\"$$(head -c "$$CONTENT_LENGTH" | cut -d = -f 2)\"" >>/data/rows; fi
+        if [ "$$REQUEST_METHOD" = POST ]; then echo "\"$$(head -c "$$CONTENT_LENGTH" | cut -d = -f 2)\"" >>/data/rows && busybox sync /data/rows; fi
         printf 'Content-Type: text/plain\r\n\r\n'
         if [ "$$REQUEST_METHOD" = GET ]; then cat /data/rows; fi
         CGI

@@ -33,6 +33,7 @@ fn file_says_all_that_project_set_can() {
         wait_ms: Some(10_000),
         is_warm: Some(true),
         has_plain_failover: false,
+        has_manual_failover: false,
         is_mirrored: false,
         mirror_bytes: None,
         ttl_ms: Some(3_600_000),
@@ -63,6 +64,14 @@ fn mirror_is_a_boolean_or_has_a_size() {
     for (value, is_mirrored, mirror_bytes) in cases {
         let protection = with(&format!("{{mirror: {value}}}")).load().unwrap().protection;
         assert_eq!(protection, Protection { is_mirrored, mirror_bytes, ..Protection::default() }, "{value}");
+    }
+}
+
+#[test]
+fn only_the_single_value_manual_keeps_a_mirror_from_taking_over() {
+    for (failover, is_manual) in [("Manual", true), ("auto", false), ("{without_data: manual}", false)] {
+        let protection = with(&format!("{{mirror: true, failover: {failover}}}")).load().unwrap().protection;
+        assert_eq!(protection.has_manual_failover, is_manual, "{failover}");
     }
 }
 

@@ -283,6 +283,14 @@ impl NodeApi {
         if file.max_loss_ms.is_some() && !self.work.points.can_fail_over() {
             notes.push(format!("`{MAX_LOSS}` takes effect once the fleet has three hosts"));
         }
+        let name = &session.name;
+        let is_new_failover = session.failover.is_none() && declaration.failover == Some(Some(NO_LOSS_MS));
+        if is_new_failover && self.work.points.can_fail_over() {
+            notes.push(format!(
+                "{name} fails over to its mirror by itself, and so freezes on a host without a majority; \
+                 `failover: manual` turns that off"
+            ));
+        }
         let unchanged =
             Declaration { file_keys: session.origins().file_keys.clone(), ..Declaration::default() };
         if declaration == unchanged {

@@ -98,11 +98,9 @@ impl Log {
         info.session.generations.available(info.now).any(has_the_image)
     }
 
-    fn take_point(&mut self) {
+    fn take_later_point(&mut self) {
         self.at.time.0 += 1_000;
-        let task = Task::Point { reason: PointReason::Manual, label: None, consistency: Consistency::Pause };
-        self.begin_without_a_point(task, None).unwrap();
-        self.until(None);
+        self.take_point();
     }
 
     fn schedule_points(&mut self) {
@@ -369,7 +367,7 @@ fn move_to_the_mirror_copies_nothing_and_frees_the_old_image_after_the_next_poin
     assert_eq!((log.image().unwrap().id(), log.info().session.points.len()), (MIRROR, points));
 
     assert!(log.keeps_the_old_image());
-    log.take_point();
+    log.take_later_point();
     assert!(!log.keeps_the_old_image());
 }
 
@@ -381,7 +379,7 @@ fn old_image_stays_if_the_project_has_not_come_up_on_its_mirror() {
     log.until(Some(Step::Switch));
     log.promote_at(log.image().unwrap().record.version).unwrap();
     log.report(Report::Failed { error: "unhealthy".into(), may_pass: false }).unwrap();
-    log.take_point();
+    log.take_later_point();
     assert!(log.keeps_the_old_image());
 }
 

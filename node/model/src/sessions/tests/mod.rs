@@ -116,7 +116,7 @@ impl Log {
             Step::Fill => self.report(Report::Stage(vec!["data".into()])).map(|_| Report::Done)?,
             Step::Stop => self
                 .report(Report::Hold(true))
-                .map(|_| if job.task == Task::Move { captured } else { Report::Done })?,
+                .map(|_| if job.is_copying_move() { captured } else { Report::Done })?,
             Step::Switch => {
                 self.report(Report::Values([("from".to_owned(), b"point".to_vec().into())].into()))?;
                 let mut run = run();
