@@ -8,7 +8,7 @@ from datetime import datetime
 
 from checks import eventually, same, says
 from compose_project import Project
-from faults import cut_off, stalled
+from faults import cut_off, stalled, stopped_engine
 from image_hosts import at_once
 from mirror_hosts import MirrorHosts
 
@@ -199,6 +199,17 @@ def check_drain_swaps_the_roles(hosts):
 
 def check_shutdown_swaps_the_roles(hosts):
     return f"no write for {swap_roles(hosts, hosts.shut_down_together):.1f} s"
+
+
+def check_project_without_backups_leaves_a_host_without_docker(hosts):
+    shop = hosts.shop
+    shop.settings["backup"] = False
+    guarded_shop(hosts).up()
+    home = guarded_shop(hosts).home()
+    with shop.losing_nothing(), stopped_engine(hosts, home):
+        eventually(lambda: shop.running_on() - {home})
+    del shop.settings["backup"]
+    guarded_shop(hosts).up()
 
 
 def check_many_cuts(hosts):

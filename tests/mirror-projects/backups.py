@@ -31,7 +31,9 @@ def back_up(shop):
         point = shop.view("backup")
         shop.until_written()
     assert "LONGSHORE_MEASURE" not in os.environ or point["paused_ms"] <= PAUSE_MAX_MS, point
-    return point, began, f"paused for {point['paused_ms']} ms; the longest write took {shop.longest_write_s(began):.2f} s"
+    # Some writes of PostgreSQL's client include a checkpoint.
+    longest_s = max(write.acknowledged - write.began for write in shop.writes(began) if write.client != "postgres")
+    return point, began, f"paused for {point['paused_ms']} ms; the longest upload took {longest_s:.2f} s"
 
 
 def restore(shop, point, backed_up):

@@ -1,5 +1,6 @@
 """The frozen view of an image, from which backups read."""
 
+import contextlib
 import hashlib
 import os
 import random
@@ -87,3 +88,16 @@ def check_lost_view_fails_no_write_of_the_application(scene):
             load.until_progress()
         load.verify(home.files)
         until_view_is_gone(home)
+
+
+def check_failed_read_ends_the_view(scene):
+    with Pair(scene.longshore, scene.folder()) as pair:
+        home = pair.home
+        rewrite_files(home.files, random.Random(scene.seed))
+        take_view(home, 1)
+        rewrite_files(home.files, random.Random(scene.seed + 1))
+        [chunks] = home.folder.glob("*.chunks")
+        os.truncate(chunks, 0)
+        with contextlib.suppress(OSError):
+            contents_of(home.view)
+        assert home.attempt({"keep_view": {"id": 1}})["refusal"]

@@ -187,19 +187,34 @@ impl View {
         }
     }
 
+    /// A failure ends the view, so that no reader can take what it has missed for absent.
+    pub(crate) fn read(
+        &mut self,
+        id: u64,
+        replica: &mut Replica,
+        offset: u64,
+        buffer: &mut [u8],
+    ) -> io::Result<()> {
+        self.try_read(id, replica, offset, buffer).inspect_err(|_| self.end_if_it_is(id))
+    }
+
+    pub(crate) fn write(
+        &mut self,
+        id: u64,
+        replica: &mut Replica,
+        offset: u64,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        self.try_write(id, replica, offset, bytes).inspect_err(|_| self.end_if_it_is(id))
+    }
+
     /// Fails unless the view with this id has these bytes.
     fn check(&self, id: u64, offset: u64, length: usize) -> io::Result<()> {
         let is_inside = offset.saturating_add(length as u64) <= self.words[SIZE].load(SeqCst);
         if self.is(id) && is_inside { Ok(()) } else { Err(has_ended()) }
     }
 
-    pub(crate) fn read(
-        &self,
-        id: u64,
-        replica: &mut Replica,
-        offset: u64,
-        buffer: &mut [u8],
-    ) -> io::Result<()> {
+    fn try_read(&self, id: u64, replica: &mut Replica, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.check(id, offset, buffer.len())?;
         let file = &self.open.as_ref().ok_or_else(has_ended)?.file;
 
@@ -218,13 +233,7 @@ impl View {
         Ok(())
     }
 
-    pub(crate) fn write(
-        &mut self,
-        id: u64,
-        replica: &mut Replica,
-        offset: u64,
-        bytes: &[u8],
-    ) -> io::Result<()> {
+    fn try_write(&mut self, id: u64, replica: &mut Replica, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.check(id, offset, bytes.len())?;
         self.save(replica, chunks_of(offset, bytes.len()))?;
         self.open.as_ref().ok_or_else(has_ended)?.file.write_all_at(bytes, offset)

@@ -67,7 +67,7 @@ impl Stored {
         let version = session.version.max(1);
         let chosen = self.choose_generation(&request.task, generation, now);
         let Route { source, target } = self.route(&request, home, chosen, context)?;
-        let is_swap = request.task == Task::Move && session.swap_target(&runs) == Some(target);
+        let is_swap = request.task == Task::Move && session.swap_target(&runs, now) == Some(target);
 
         // Nothing is refused from here on.
         self.session.generations.chosen =

@@ -10,6 +10,8 @@ use crate::operations::{Kept, RunPlan};
 
 /// Pause after a failover has failed, or was cancelled.
 const RETRY_MS: u64 = 15_000;
+/// Attempts at a mirror that loses nothing, before a failover takes a point.
+const LOSSLESS_ATTEMPTS: usize = 3;
 /// Pause after a move for a drain has failed.
 const MOVE_RETRY_MS: u64 = 60_000;
 
@@ -85,7 +87,7 @@ impl Session {
         }
         let plans = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
         let targets = fleet.targets_from(self, &plans, self.newest(), home);
-        self.swap_target(runs).filter(|mirror| targets.contains(mirror)).or(targets.first().copied())
+        self.swap_target(runs, now).filter(|mirror| targets.contains(mirror)).or(targets.first().copied())
     }
 
     /// What the leader should propose now: to begin an automatic failover, to cancel a job that is
@@ -169,6 +171,7 @@ impl Session {
             Some(_) => self.whole_image(runs).and_then(MirroredImage::mirror_in_sync),
             None => Some(self.lossless_mirror(runs)?),
         };
+        let attempts_max = if self.lossless_mirror(runs).is_some() { LOSSLESS_ATTEMPTS } else { 1 };
         let task = Task::AutoFailover { epoch };
         let runs = Vec::from_iter(runs.iter().map(|run| RunPlan::of(run)));
 
@@ -183,11 +186,12 @@ impl Session {
             return None;
         }
 
-        // The mirror has later writes than any point. If its job fails, the next one takes the
+        // The mirror has later writes than any point. If its jobs fail, the next one takes the
         // point, if there is one.
-        let is_untried = |node: &NodeId| failed.iter().all(|ended| ended.target != *node);
+        let attempts_at = |node: NodeId| failed.iter().filter(|ended| ended.target == node).count();
+        let may_try = |node: NodeId| point.is_none() || attempts_at(node) < attempts_max;
         let targets = fleet.targets_from(self, &runs, point.as_ref(), home);
-        let mirror = mirror.filter(|node| targets.contains(node) && (point.is_none() || is_untried(node)));
+        let mirror = mirror.filter(|node| targets.contains(node) && may_try(*node));
         // Prefer a target on which this failover has not failed (`None` sorts first), or else has
         // failed the longest ago.
         let last_try = |node: &NodeId| failed.iter().rposition(|ended| ended.target == *node);

@@ -105,10 +105,10 @@ impl Session {
                     *image.is_spare = false;
                     self.set_aside_after_promotion(node, superseded);
                 }
-                self.expire_spare_images(context.now);
             }
             MirrorChange::Forget(copy) => self.mirroring.discarded.retain(|old| old.member.copy != copy),
         }
+        self.expire_spare_images(context.now);
         Ok(SessionReply::Done)
     }
 
@@ -167,9 +167,13 @@ impl Session {
         longshore_core::mutant!("never-lift-a-seal" => return);
         // The mirror may be sealed, and only a new version lets it follow its home again.
         if job.is_promotion() && job.step == Step::Switch {
-            let at_target = |image: &&mut MirroredImage| image.mirror() == Some(job.target);
-            for image in self.mirroring.images.iter_mut().filter(at_target) {
-                image.record.begin_version();
+            for image in &mut self.mirroring.images {
+                // The next attempt needs the record in sync. If the home returns instead, it stalls
+                // at the seal, and asks for a new version itself.
+                let is_retried = *job.is_bounded && image.record.may_promote();
+                if image.mirror() == Some(job.target) && !is_retried {
+                    image.record.begin_version();
+                }
             }
         }
     }

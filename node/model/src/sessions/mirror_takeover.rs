@@ -5,12 +5,14 @@ use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
 use super::job::{DataJob, EndedJob, Task};
-use super::mirror::MirroredImage;
+use super::mirror::{CopyFaultKind, MirroredImage};
 use super::record::{AutoFailover, Session};
 use crate::operations::Kept;
 
 /// The `max_loss` of a project that has only `mirror: true`. No point is ever that recent.
 pub const NO_LOSS_MS: u64 = 0;
+/// A drain repeats a failed move within this time.
+const FAILURE_COUNTS_MS: u64 = 180_000;
 
 impl AutoFailover {
     /// Whether only a mirror in sync may take over, and never a point.
@@ -49,26 +51,37 @@ impl Session {
         self.mirroring.images.iter().any(|image| self.uses_image(image) && image.lossless_mirror().is_some())
     }
 
-    /// The node to which a move needs to copy nothing. After such a move has failed, the next one
-    /// copies the data, which also brings along what the mirror's host may lack.
-    pub fn swap_target(&self, runs: &[&Kept]) -> Option<NodeId> {
+    /// The node to which a move needs to copy nothing. Soon after such a move has failed, the next
+    /// one copies the data, which also brings along what the mirror's host may lack.
+    pub fn swap_target(&self, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
         let last_move = self.ended.iter().rfind(|job| job.task == Task::Move && !*job.is_conversion);
-        let has_failed_on =
-            |node| last_move.is_some_and(|job: &EndedJob| job.target == node && job.error.is_some());
+        let has_failed_on = |node| {
+            last_move.is_some_and(|job: &EndedJob| {
+                job.target == node && job.error.is_some() && now.0 < job.ended.0 + FAILURE_COUNTS_MS
+            })
+        };
         let mirror = self.whole_image(runs)?.mirror_in_sync()?;
         (self.mirror_setting().is_some() && !has_failed_on(mirror)).then_some(mirror)
     }
 
     /// Lets the [spare](MirroredImage::is_spare) images expire, once the project is healthy on its
-    /// new home and has a point from there. Their hosts need the room for a new mirror.
+    /// new home and has a point from there. Their hosts need the room for a new mirror. Without
+    /// points, an image stays until that mirror is in sync, or its host has reported a lack.
     pub(super) fn expire_spare_images(&mut self, now: LogTime) {
         if self.job.is_some() {
             return;
         }
         let newest = self.newest().map(|point| point.taken);
+        let present = || self.mirroring.images.iter().filter(|image| self.uses_image(image));
         let is_needless = |image: &&MirroredImage| {
-            let has_later_point = self.policy.is_none() || newest > Some(image.since);
-            *image.is_spare && image.superseded.is_none() && has_later_point
+            let lacks_room = |new: &MirroredImage| {
+                new.fault_of(image.home()).is_some_and(|fault| fault.kind == CopyFaultKind::Host)
+            };
+            let has_successor = match self.policy {
+                Some(_) => newest > Some(image.since),
+                None => present().any(|new| new.record.in_sync || lacks_room(new)),
+            };
+            *image.is_spare && image.superseded.is_none() && has_successor
         };
         let needless = Vec::from_iter(self.mirroring.images.iter().filter(is_needless).cloned());
 

@@ -11,6 +11,7 @@ use super::backup::Backup;
 use super::command::*;
 use super::generations::VolumePlaces;
 use super::job::JobId;
+use super::mirror_takeover::NO_LOSS_MS;
 use super::parting::Parting;
 use super::point::{PointChange, PointId};
 use super::record::*;
@@ -545,7 +546,11 @@ impl Stored {
         }
         // A failover to a point and a warm standby both need scheduled points.
         if session.policy.is_none() {
-            session.failover.take_if(|auto| !auto.allows_no_loss());
+            let has_mirror = session.mirror_setting().is_some();
+            match &mut session.failover {
+                Some(auto) if has_mirror => auto.max_loss_ms = NO_LOSS_MS,
+                failover => *failover = None,
+            }
             session.backup.settings.is_warm = false;
         }
         Ok(SessionReply::Done)

@@ -65,8 +65,8 @@ impl Points {
         if !self.leases.could_fail_over(name, me) {
             return Ok(None);
         }
-        let Some(SessionInfo { session, runs, .. }) = self.session(name).await? else { return Ok(None) };
-        let mirror = session.swap_target(&Vec::from_iter(&runs));
+        let Some(SessionInfo { session, runs, now, .. }) = self.session(name).await? else { return Ok(None) };
+        let mirror = session.swap_target(&Vec::from_iter(&runs), now);
         let Some(target) = mirror.filter(|node| !self.presence.is_down(*node)) else { return Ok(None) };
 
         // The stop would end a backup anyway.

@@ -387,7 +387,7 @@ impl Scheduler {
         if session.has_expired(now) && state.sessions().get(&session.name).is_some() {
             return Some(SessionChange::Expire);
         }
-        if session.policy.is_none() && nodes.draining.is_empty() {
+        if session.policy.is_none() && nodes.draining.is_empty() && !session.awaits_last_point() {
             return None;
         }
         let stateful: Vec<&Kept> = state.operations().stateful(&session.name).collect();

@@ -330,7 +330,9 @@ impl NodeApi {
         settings.retain(|setting| !session.backup.settings.has(setting));
         let has_wait =
             |ms: &u64| session.failover.as_ref().is_some_and(|auto| *auto.wait == Wait::Chosen(*ms));
-        let wait_ms = file.wait_ms.filter(|ms| !has_wait(ms));
+        // The same deploy may end the backups, and with them the former failover and its wait.
+        let begins_anew = failover == Some(Some(NO_LOSS_MS));
+        let wait_ms = file.wait_ms.filter(|ms| begins_anew || !has_wait(ms));
         let had_declined = has_file_key(session, NO_BACKUP);
         let ends_decline = takes_default || (had_declined && file.backup != Some(false));
         // The default that follows expires the points of an earlier schedule.

@@ -434,3 +434,50 @@ fn without_an_allowed_loss_only_a_mirror_in_sync_is_worth_a_lease() {
     log.propose(RecordChange::InSync).unwrap();
     assert!(!is_stuck(&log));
 }
+
+#[test]
+fn without_points_the_old_image_stays_until_the_new_mirror_is_in_sync() {
+    let mut log = Log::mirrored();
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    log.until(Some(Step::Switch));
+    log.finish_promotion();
+    log.propose(RecordChange::SetMirror(Some(Member { node: HOME.0, copy: SECOND }))).unwrap();
+    assert!(log.keeps_the_old_image());
+    log.propose(RecordChange::InSync).unwrap();
+    assert!(!log.keeps_the_old_image());
+}
+
+#[test]
+fn automatic_failover_that_fails_in_its_switch_can_try_the_mirror_again() {
+    let mut log = Log::mirrored();
+    log.change(SessionChange::SetFailover { max_loss_ms: Some(NO_LOSS_MS) }).unwrap();
+    log.propose(RecordChange::SetMode(Mode::Automatic)).unwrap();
+    log.propose(RecordChange::InSync).unwrap();
+    let seen = log.info().session.failover.unwrap().changed;
+    log.change(SessionChange::Arm { seen, lease: Some((HOME, 1)) }).unwrap();
+    let request = JobRequest {
+        task: Task::AutoFailover { epoch: 1 },
+        source: None,
+        target: Some(OTHER),
+        is_bounded: true.into(),
+        may_retarget: true,
+        checked: None,
+    };
+    log.change(SessionChange::Begin(Box::new(request))).unwrap();
+    log.until(Some(Step::Switch));
+    log.report(Report::Failed { error: "no leader".into(), may_pass: true }).unwrap();
+
+    let info = log.info();
+    assert_eq!(info.session.lossless_mirror(&Vec::from_iter(&info.runs)), Some(OTHER));
+}
+
+#[test]
+fn end_of_the_points_leaves_a_mirror_its_failover_and_its_wait() {
+    let mut log = Log::mirrored();
+    log.schedule_points();
+    log.change(SessionChange::SetFailover { max_loss_ms: Some(3_600_000) }).unwrap();
+    log.change(SessionChange::Failover(FailoverChange::SetWait { wait_ms: 60_000 })).unwrap();
+    log.change(SessionChange::Update(SessionUpdate { policy: Some(None), ..Default::default() })).unwrap();
+    let auto = log.info().session.failover.unwrap();
+    assert_eq!((auto.max_loss_ms, *auto.wait), (NO_LOSS_MS, Wait::Chosen(60_000)));
+}

@@ -152,7 +152,7 @@ impl NodeApi {
         let home = self.check_responds(&draft, draft.needed_home()?)?;
         let mut targets = self.targets_for(&draft, asked.to.as_deref(), Some(home))?;
         // A move to the mirror copies nothing.
-        let mirror = draft.info.session.swap_target(&Vec::from_iter(&draft.info.runs));
+        let mirror = draft.info.session.swap_target(&Vec::from_iter(&draft.info.runs), draft.info.now);
         targets.sort_by_key(|node| Some(*node) != mirror);
         Ok(Draft { targets, ..draft })
     }
