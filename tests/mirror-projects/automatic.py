@@ -186,7 +186,10 @@ def swap_roles(hosts, leave):
 
 
 def check_move_swaps_the_roles(hosts):
-    return f"no write for {swap_roles(hosts, lambda _: hosts.shop.type('project move')):.1f} s"
+    gap_s = swap_roles(hosts, lambda _: hosts.shop.type("project move"))
+    guarded_shop(hosts)
+    eventually(lambda: sum(len(hosts.copies_on(number)) for number in hosts.numbers) == 2)
+    return f"no write for {gap_s:.1f} s"
 
 
 def check_drain_swaps_the_roles(hosts):

@@ -2,8 +2,8 @@
 
 main.py LONGSHORE SUITE [CHECK...]
 
-A suite is a module in this folder: `serving`, `linking`, `viewing`, `bad_input`, `power_cuts` or `speed`. SEED chooses the random moments.
-KILLS, CUTS and ROUNDS set the lengths of the long checks.
+A suite is a module in this folder: `serving`, `linking`, `viewing`, `bad_input`, `power_cuts` or `speed`.
+SEED chooses the random moments. KILLS, CUTS and ROUNDS set the lengths of the long checks.
 """
 
 import importlib

@@ -64,6 +64,12 @@ impl Session {
         (self.mirror_setting().is_some() && !has_failed_on(mirror)).then_some(mirror)
     }
 
+    /// Whether an image has become [spare](MirroredImage::is_spare) after `time`. It takes up its
+    /// room until the next point.
+    pub fn has_spare_image_since(&self, time: LogTime) -> bool {
+        self.mirroring.images.iter().any(|image| *image.is_spare && image.since > time)
+    }
+
     /// Lets the [spare](MirroredImage::is_spare) images expire, once the project is healthy on its
     /// new home and has a point from there. Their hosts need the room for a new mirror. Without
     /// points, an image stays until that mirror is in sync, or its host has reported a lack.

@@ -370,7 +370,7 @@ impl Scheduler {
             let lacks_volume = session.uncovered(newest, stateful).is_some();
             lacks_volume || (!*newest.has_images && self.points.has_target_of_its_own(session))
         });
-        if is_incomplete && !has_failed {
+        if (is_incomplete || session.has_spare_image_since(last.began)) && !has_failed {
             return true;
         }
 

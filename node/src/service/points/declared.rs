@@ -22,6 +22,7 @@ const NO_BACKUP: &str = "backup: false";
 const MAX_LOSS: &str = "failover.max_loss";
 const WAIT: &str = "failover.wait";
 const MIRROR: &str = "mirror";
+const MANUAL: &str = "failover: manual";
 /// The schedule of a mirrored project in a fleet without default backups.
 const MIRRORED_EVERY_MS: u64 = 3_600_000;
 
@@ -57,6 +58,7 @@ fn keys_of(file: &ProjectSettings) -> Vec<String> {
         (WAIT, file.wait_ms.is_some()),
         ("failover.standby", file.warm.is_some()),
         (MIRROR, file.mirror),
+        (MANUAL, file.manual_failover),
         ("ttl", file.ttl_ms.is_some()),
         ("labels", !file.labels.is_empty()),
         ("state", !file.state.is_empty()),
@@ -104,15 +106,25 @@ fn fails_over_to_a_mirror(file: &ProjectSettings) -> bool {
     file.mirror && !file.manual_failover
 }
 
-/// The new limit of the loss, if the file changes it. `Some(None)`: manual failover. A mirror turns
-/// automatic failover on, and without another limit it allows no loss.
+/// The file's `--failover`. `None`: it says nothing on that, and neither did the last one.
+fn failover_mode(file: &ProjectSettings, session: &Session) -> Option<FailoverMode> {
+    let is_manual = file.manual_failover || has_file_key(session, MAX_LOSS);
+    let auto = file.max_loss_ms.map(|max_loss_ms| FailoverMode::Auto { max_loss_ms });
+    auto.or(is_manual.then_some(FailoverMode::Manual))
+}
+
+/// The new limit of the loss, if the file changes it. `Some(None)`: manual failover. A new mirror
+/// turns automatic failover on, and without another limit it allows no loss.
 fn failover_of(
     file: &ProjectSettings,
     edit: &SessionEdit,
     session: &Session,
 ) -> Result<Option<Option<u64>>, ApiError> {
     let was = session.failover.as_ref().map(|auto| auto.max_loss_ms);
+    let is_manual_by_command =
+        was.is_none() && has_file_key(session, MIRROR) && !has_file_key(session, MANUAL);
     let wanted = match failover_change(edit, Some(session))?.unwrap_or(was) {
+        None if is_manual_by_command => None,
         None | Some(NO_LOSS_MS) => fails_over_to_a_mirror(file).then_some(NO_LOSS_MS),
         limit => limit,
     };
@@ -130,8 +142,6 @@ fn edit_of(file: &ProjectSettings, info: &SessionInfo, present: &SessionView) ->
     let wants_schedule = names_a_schedule(file) || implies_a_schedule(file, session);
     let points = wants_schedule.then(|| schedule.schedule(every_ms, file.consistency, present));
 
-    let had_failover = has_file_key(session, MAX_LOSS);
-    let failover = file.max_loss_ms.map(|max_loss_ms| FailoverMode::Auto { max_loss_ms });
     let no_offsite = file.offsite.as_ref().is_some_and(|it| it.target.as_deref() == Some("none"));
     let labels = file.labels.iter().filter(|(key, text)| session.labels.get(*key) != Some(*text));
     let state = file
@@ -143,7 +153,7 @@ fn edit_of(file: &ProjectSettings, info: &SessionInfo, present: &SessionView) ->
         state: state.map(entry).collect(),
         labels: labels.map(entry).collect(),
         points: points.filter(|new| present.schedule != Some(*new) || session.has_default_schedule()),
-        failover: failover.or(had_failover.then_some(FailoverMode::Manual)),
+        failover: failover_mode(file, session),
         no_points: file.backup == Some(false) && session.origins().schedule != ScheduleOrigin::Declined,
         quota_bytes: file.quota_bytes.filter(|bytes| *bytes != session.quota_bytes.unwrap_or(0)),
         ttl_ms: file.ttl_ms.filter(|ms| *ms != session.ttl_ms.unwrap_or(0)),
@@ -242,7 +252,8 @@ fn notes_on_changes(file: &ProjectSettings, session: &Session, keys: &[String]) 
             NO_BACKUP => {
                 notes.push(format!("the file no longer has `{key}`, so {name} follows the fleet's default"))
             }
-            WAIT | MIRROR => {}
+            MIRROR | MANUAL => {}
+            WAIT if file.max_loss_ms.is_none() && !fails_over_to_a_mirror(file) => {}
             _ if declines && key.starts_with("backup") => {}
             _ => staying.push(format!("`{key}`")),
         }
@@ -371,5 +382,82 @@ impl NodeApi {
         let concerns_guard = new.failover.is_some() || before.session.failover.is_some();
         self.tell_guard(Some(before).filter(|_| concerns_guard)).await;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use longshore_core::machine::LogTime;
+
+    use super::*;
+
+    const LOSSY: Option<u64> = Some(1_200_000);
+    const LOSSLESS: Option<u64> = Some(NO_LOSS_MS);
+
+    /// A mirrored session with backups, whose last file had `file_keys`.
+    fn session_with(max_loss_ms: Option<u64>, file_keys: &[&str]) -> Session {
+        let declaration = Declaration {
+            takes_default: true,
+            failover: Some(max_loss_ms),
+            settings: vec![BackupSetting::Mirror(Some(MirrorSetting { size_bytes: 0 }))],
+            file_keys: file_keys.iter().map(|key| (*key).to_owned()).collect(),
+            ..Declaration::default()
+        };
+        let mut copy = Rehearsal::new(Session::named("shop".parse().unwrap()), None, Vec::new(), LogTime(0));
+        copy.change_session(SessionChange::Declare(Box::new(declaration))).unwrap();
+        copy.session().unwrap().clone()
+    }
+
+    fn file_with_a_mirror(is_manual: bool) -> ProjectSettings {
+        let mut file = ProjectSettings::default();
+        file.mirror = true;
+        file.manual_failover = is_manual;
+        file
+    }
+
+    fn limit_after(file: &ProjectSettings, session: &Session) -> Option<u64> {
+        let edit = SessionEdit { failover: failover_mode(file, session), ..SessionEdit::default() };
+        let was = session.failover.as_ref().map(|auto| auto.max_loss_ms);
+        failover_of(file, &edit, session).unwrap().unwrap_or(was)
+    }
+
+    #[test]
+    fn manual_in_the_file_ends_each_automatic_failover() {
+        for was in [None, LOSSLESS, LOSSY] {
+            assert_eq!(
+                limit_after(&file_with_a_mirror(true), &session_with(was, &[MIRROR])),
+                None,
+                "{was:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn file_that_is_silent_on_failover_keeps_what_a_command_has_set() {
+        for was in [None, LOSSLESS, LOSSY] {
+            assert_eq!(limit_after(&file_with_a_mirror(false), &session_with(was, &[MIRROR])), was);
+        }
+    }
+
+    #[test]
+    fn mirror_takes_over_when_its_line_is_new_or_another_choice_leaves_the_file() {
+        let cases: [(_, &[&str]); 3] = [(None, &[]), (None, &[MIRROR, MANUAL]), (LOSSY, &[MIRROR, MAX_LOSS])];
+        for (was, keys) in cases {
+            assert_eq!(
+                limit_after(&file_with_a_mirror(false), &session_with(was, keys)),
+                LOSSLESS,
+                "{keys:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn wait_that_leaves_the_file_is_named_while_it_matters() {
+        let session = session_with(LOSSLESS, &[MIRROR, WAIT]);
+        for is_manual in [false, true] {
+            let file = file_with_a_mirror(is_manual);
+            let notes = notes_on_changes(&file, &session, &keys_of(&file));
+            assert_eq!(notes.iter().any(|note| note.contains(WAIT)), !is_manual, "{notes:?}");
+        }
     }
 }

@@ -112,7 +112,7 @@ impl ScheduleArgs {
             }
             (Some(FailoverArg::Auto), None) => {
                 Err(usage("a failover loses the writes since the newest point")
-                    .hint("say how much you accept, such as --max-loss 20m"))
+                    .hint("say how much you accept, such as --max-loss 20m, or 0s with a mirror"))
             }
             (_, Some(_)) => Err(usage("--max-loss needs --failover auto")),
         }
