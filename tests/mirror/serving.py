@@ -196,7 +196,8 @@ def check_killed_keeper_leaves_nothing_hanging(scene):
         children = children_of(pair.home.keeper.pid)
         pair.home.keeper.kill()
         pair.home.keeper.wait()
-        until("the children to end", lambda: not any(Path(f"/proc/{child}/fd/0").exists() for child in children))
+        # The link may lead into the dead mount, so it is not followed.
+        until("the children to end", lambda: not any(os.path.lexists(f"/proc/{child}/fd/0") for child in children))
         written = subprocess.run(["dd", "if=/dev/zero", f"of={pair.home.files}/more", "count=1", "conv=fsync"], timeout=60)
         assert written.returncode != 0
 
