@@ -213,7 +213,7 @@ def check_killed_mounter_ends_the_mount(scene):
         (pair.home.files / "file").write_text("unsynced")
         (mounter,) = set(children_of(pair.home.keeper.pid)) - {pair.home.server()}
         os.kill(mounter, signal.SIGKILL)
-        until("the unmount", lambda: not pair.home.files.exists())
+        until("the unmount", lambda: pair.home.files not in pair.home.folder.iterdir())
         says(pair.home.mount_failure(), "the process that syncs it has ended")
         pair.home.stop()
         pair.home.start()

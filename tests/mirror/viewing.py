@@ -36,7 +36,7 @@ def take_view(copy, number):
 
 
 def until_view_is_gone(copy):
-    until("the view to go", lambda: not copy.view.exists() and not list(copy.folder.glob("*.chunks")))
+    until("the view to go", lambda: copy.view not in copy.folder.iterdir() and not list(copy.folder.glob("*.chunks")))
 
 
 def check_view_stays_as_it_was_through_writes_and_kills(scene):
