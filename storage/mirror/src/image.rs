@@ -97,15 +97,22 @@ impl Image {
             image.write_slot(slot, &header)?;
         }
 
-        // The second slot lacks the checkpoints, and the stamp has the last one in any case.
-        if image.inspect().is_ok()
-            && let Ok(stamp) = image.read_stamp()
-            && stamp.checkpoint > header.checkpoint
-        {
-            image.disk.sync(DiskFile::Image)?;
-            image.header.checkpoint = stamp.checkpoint;
-        }
+        // A doubt is on record then, and does not keep the copy from opening.
+        let _ = image.inspect().and_then(|_| image.recover_checkpoint());
         Ok(image)
+    }
+
+    /// The header's second slot lacks the checkpoints, and the stamp has the last one in any case.
+    pub(crate) fn recover_checkpoint(&mut self) -> Result<(), Doubted> {
+        match self.read_stamp() {
+            Ok(stamp) if stamp.checkpoint > self.header.checkpoint => {
+                self.sync()?;
+                self.header.checkpoint = stamp.checkpoint;
+                Ok(())
+            }
+            Err(Doubt::Failed) => Err(self.distrust(Doubt::Failed)),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn header(&self) -> &Header {

@@ -232,9 +232,12 @@ impl Replica {
 
     fn accept_files(&mut self) -> Result<(), Doubted> {
         let image = &mut self.local.image;
-        // No dirty map fits a mirror with an older checkpoint than the one that it knows. This
-        // comes before the new stamp, from which a restart would take the checkpoint back.
-        if image.header().role() != Role::Home {
+        if image.header().role() == Role::Home {
+            // Its mirror would refuse a home that has forgotten a checkpoint.
+            image.recover_checkpoint()?;
+        } else {
+            // No dirty map fits a mirror with an older checkpoint than the one that it knows. This
+            // comes before the new stamp, from which a restart would take the checkpoint back.
             image.update(|header| header.checkpoint = Default::default())?;
         }
         image.accept_files()?;
