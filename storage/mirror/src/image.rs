@@ -4,6 +4,7 @@
 //! Invariant: the stamp on the disk is never older than the header on the disk.
 
 use std::io;
+use std::ops::Range;
 
 use longshore_mutant::mutant;
 
@@ -224,6 +225,7 @@ impl Image {
         let Header { size: old_size, growing_to, .. } = self.header;
         assert!(size > old_size);
         self.inspect()?;
+        self.erase_remains(old_size + BLOCK..size)?;
         let stray_stamp = growing_to.filter(|offset| *offset > old_size && offset.is_multiple_of(BLOCK));
         let end = size.max(stray_stamp.unwrap_or(0)).saturating_add(BLOCK);
         if let Err(error) = self.disk.reserve(DiskFile::Image, end) {
@@ -314,6 +316,25 @@ impl Image {
     fn stamp(&mut self, header: Header) -> Result<(), Doubted> {
         let stamped = self.write_stamp(&header);
         self.unless_failed(stamped)
+    }
+
+    /// Zeroes what the file has in `range`, which lies beyond the image. Usually the file ends
+    /// before it, but a header that was set back has forgotten a growth.
+    fn erase_remains(&mut self, range: Range<u64>) -> Result<(), Doubted> {
+        let mut has_erased = false;
+        for offset in range.step_by(BLOCK_BYTES) {
+            match self.disk.read(DiskFile::Image, offset, &mut self.block) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
+                read => self.unless_failed(read)?,
+            }
+            if self.block.iter().any(|byte| *byte != 0) {
+                self.block.fill(0);
+                let erased = self.disk.write(DiskFile::Image, offset, &self.block);
+                self.unless_failed(erased)?;
+                has_erased = true;
+            }
+        }
+        if has_erased { self.sync() } else { Ok(()) }
     }
 
     fn erase_stamp(&mut self, offset: u64) -> Result<(), Doubted> {

@@ -18,6 +18,20 @@ fn a_connected_mirror_grows_and_stays_in_sync() {
     assert_eq!(fleet.record, record);
 }
 
+/// A header that was set back leaves such a file.
+#[test]
+fn growth_adds_zeros_also_where_the_file_has_old_data() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    let index = BLOCKS as usize + 2;
+    crate::Disk::reserve(&mut fleet[A].disk, crate::DiskFile::Image, LARGER + BLOCK).unwrap();
+    fleet[A].disk.tamper(crate::DiskFile::Image, index, |block| block.fill(0xee));
+
+    fleet[A].replica().grow(LARGER).unwrap();
+
+    assert!(fleet[A].disk.durable_blocks(crate::DiskFile::Image)[index].iter().all(|byte| *byte == 0));
+    fleet.assert_converges();
+}
+
 #[test]
 fn an_absent_mirror_grows_when_it_returns() {
     let mut fleet = Fleet::mirrored(Mode::Automatic);
