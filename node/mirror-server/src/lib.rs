@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | keeper | holds `/dev/fuse` and the shared memory, and starts the others | touch the file system |
 //! | server | answers the kernel's requests, and runs the protocol of `longshore-mirror` | touch the file system, or write a log |
-//! | mounter | formats, mounts, syncs, grows and unmounts ext4, and mounts its views | hold `/dev/fuse` |
+//! | mounter | formats, mounts, syncs, grows and unmounts ext4, also in views | hold `/dev/fuse` |
 //!
 //! So a process that waits for the file system is never one that the file system waits for. When
 //! keeper and server are gone, the kernel fails all requests, and nothing hangs.

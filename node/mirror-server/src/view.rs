@@ -1,7 +1,7 @@
 //! A frozen view of the image, from which a backup reads while the application goes on writing.
 //!
 //! Before a write changes a chunk for the first time, the server saves that chunk in a sparse file,
-//! at the same offset. The view is the saved chunks and the rest of the image. Its own writes, which
+//! at the same offset. The view is those chunks and the rest of the image. Its own writes, which
 //! replay ext4's journal, go only to that file.
 //!
 //! Must never: fail or change a write of the application. Any trouble ends the view instead.
@@ -108,8 +108,10 @@ impl View {
     }
 
     pub(crate) fn keep(&mut self, id: u64) -> io::Result<()> {
-        let is_present = self.is(id);
-        let open = self.open.as_mut().filter(|_| is_present).ok_or_else(has_ended)?;
+        if !self.is(id) {
+            return Err(has_ended());
+        }
+        let open = self.open.as_mut().ok_or_else(has_ended)?;
         open.kept_until = Instant::now() + VIEW_KEPT_FOR;
         Ok(())
     }
@@ -132,7 +134,7 @@ impl View {
         self.open = None;
     }
 
-    /// Ends a view that nobody keeps, or that takes the last space of its host.
+    /// Ends the view if its time has run out, or if the host's disk is nearly full.
     pub(crate) fn tick(&mut self) {
         let Some(open) = &self.open else { return };
         let free_bytes = rustix::fs::fstatvfs(&open.file).map_or(0, |disk| disk.f_bavail * disk.f_frsize);

@@ -90,7 +90,7 @@ impl Attempt {
         let Some(failover) = &session.failover else { return Ok(()) };
         // `--max-loss` does not apply once an operator has asked for the failover.
         let is_by_operator = !*self.job.is_bounded;
-        // The containers have stopped, so whatever the record says later changes nothing about this.
+        // The containers have stopped, so a later record changes nothing about this.
         let is_lossless =
             self.job.is_promotion() && session.lossless_mirror(&Vec::from_iter(&runs)).is_some();
         if is_by_operator || is_lossless {

@@ -66,9 +66,10 @@ impl Course<'_> {
     fn restore_ms(&self, session: &Session) -> [u64; 2] {
         let [least, most] = SPEEDS.map(|speed| self.restored_bytes() / speed);
         let last = session.ended.iter().rfind(|it| it.task == Task::Restore && it.error.is_none());
-        match last.filter(|_| session.backup.warm.is_none() && !self.has_promoted()) {
-            Some(last) => [least.min(last.took_ms / 2), most.max(last.took_ms)],
-            None => [least, most],
+        let copies_everything = session.backup.warm.is_none() && !self.has_promoted();
+        match last {
+            Some(last) if copies_everything => [least.min(last.took_ms / 2), most.max(last.took_ms)],
+            _ => [least, most],
         }
     }
 

@@ -272,7 +272,7 @@ impl Stored {
             longshore_core::mutant!("swap-with-a-stale-mirror" => return self.switch_to(context, runs, left_record, promoted));
             return Err(invalid("the mirror has fallen behind"));
         }
-        // An operator's failover may mistrust the old home, whose image then stays as long as usual.
+        // An operator's failover may mistrust the old home, so its image stays as long as usual.
         let is_spare = may_be_lossless && (*job.is_swap || *job.is_bounded);
         // The home has then stopped the containers, and has reported a mirror that lacks a write.
         let has_stopped = job.needs_stop();

@@ -31,7 +31,7 @@ impl MirroredImage {
     fn lossless_mirror(&self) -> Option<NodeId> {
         // Planted bug: the fleet promotes the mirror of a home that can release itself.
         longshore_core::mutant!("fail-over-in-the-manual-mode" => return self.mirror_in_sync());
-        self.mirror_in_sync().filter(|_| self.record.may_promote())
+        if self.record.may_promote() { self.mirror_in_sync() } else { None }
     }
 }
 

@@ -57,7 +57,7 @@ impl Capture<'_> {
         let outcome = async {
             let (moment, synced_ns) = self.take_view(&view).await?;
             let keeping = async {
-                // A server that restarts gives no answer, and a view that has ended fails the reads.
+                // A restarting server gives no answer, and an ended view fails the reads.
                 loop {
                     Runtime::sleep(KEEP_INTERVAL).await;
                     let _ = keep().await;

@@ -59,7 +59,7 @@ impl Points {
         Ok(!comeback(subject, destination).homes(Waiver::None).is_empty())
     }
 
-    /// Gives the manual mode to the homes on this host that can no longer fail over, and waits until
+    /// Sets the manual mode for this host's homes that can no longer fail over, and waits until
     /// their servers know it. Call it before a stop takes the majority away. It has no time limit.
     pub(in crate::points) async fn release_homes(self: &Arc<Self>) {
         let is_bound = |note: &CopyNote| note.is_home() && note.image.record.mode == Mode::Automatic;

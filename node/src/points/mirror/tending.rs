@@ -194,7 +194,7 @@ impl Points {
                 changes.push(MirrorChange::Propose { image: id, proposal });
             }
             Some(_) if is_serving => {
-                // The mode comes first, so that a new mirror can take over as soon as it is in sync.
+                // The mode comes first, so that a new mirror can take over once it is in sync.
                 let change = match self.change_of_mode(info, image).await {
                     Some(change) => Some(change),
                     None => self.change_of_mirror(info, image).await,
