@@ -152,6 +152,13 @@ impl Header {
         }
     }
 
+    /// Whether a later record makes this copy the mirror of a home that it has never followed. A
+    /// replaced home may have run on, so `whole_until_ms` says nothing about the new home's flushes.
+    pub(crate) fn joins_a_later_term(&self, record: &Record) -> bool {
+        let stays_the_mirror = self.role() == Role::Mirror && self.record.term == record.term;
+        record.role_of(self.copy) == Role::Mirror && !stays_the_mirror && self.checkpoint.term < record.term
+    }
+
     /// Whether a later record proves that this home's successor was the mirror of its pledge. An
     /// operator can also promote another copy, in versions that this home never sees.
     pub(crate) fn has_pledged_to_successor(&self, record: &Record) -> bool {

@@ -185,6 +185,9 @@ impl Replica {
                 mutant!("overwrite-own-writes" => return);
                 header.has_own_writes = !old.has_pledged_to_successor(&record);
             }
+            if old.joins_a_later_term(&record) && !header.has_own_writes {
+                header.contents = Contents::Incomplete;
+            }
         });
         self.follow_header();
     }

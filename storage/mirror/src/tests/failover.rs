@@ -228,6 +228,26 @@ fn a_former_home_is_kept_if_an_operator_has_promoted_an_older_copy() {
     assert!(fleet[A].status().has_own_writes);
 }
 
+#[test]
+fn the_mirror_of_a_replaced_home_is_not_offered_in_a_later_term_before_it_has_caught_up() {
+    let mut fleet = Fleet::mirrored(Mode::Manual);
+    fleet.set_mirror(C);
+    fleet.run_until_in_sync();
+    fleet.set_mirror(B);
+    fleet.promote_by_operator().unwrap();
+    fleet[A].kill();
+    fleet[B].kill();
+
+    fleet.set_mirror(C);
+    let record = fleet.record;
+    fleet[C].replica().observe(record);
+    assert_eq!(fleet[C].replica().seal(record.version), Err(SealError::Incomplete));
+
+    fleet[B].start();
+    fleet.run_until_in_sync();
+    assert!(fleet[C].image() == fleet[B].image());
+}
+
 /// DRBD 9.2.19's fixes. Each home dies with a write that no other copy has.
 #[test]
 fn old_copies_return_in_any_order_after_failovers_through_three_hosts() {
