@@ -327,9 +327,11 @@ impl Situation {
                 .pending(),
             CopyFaultKind::Doubted => {
                 self.not_mirrored(format!("the copy on {name} is in doubt: {why}")).hint(format!(
-                    "both copies are kept; if the data on {} is right, `{} --renew` replaces that on {name}",
+                    "both copies are kept; if the data on {} is right, `{} --renew` replaces that on {name}; \
+                     if not, restore one of the backups that `longshore point ls {}` lists",
                     home.name,
-                    self.command("mirror")
+                    self.command("mirror"),
+                    self.facts.session
                 ))
             }
         }
