@@ -19,6 +19,8 @@ MAX_LOSS_S = 60
 TROUBLE_S, EXTRA_S = 60, 5
 # A longer time in which a client with several requests a second gets no answer is an outage.
 GAP_S = 2
+# `what-if` gives the times of an idle machine. tests/soak/what-if-bench.py allows the same factor.
+FORECAST_SLACK = 2
 
 
 class Kind(Enum):
@@ -104,6 +106,18 @@ class Claim:
     host: int = 0
 
 
+@dataclass
+class Forecast:
+    """What `what-if` has said about an application just before `loss`, which takes one host away."""
+
+    loss: Episode
+    application: str
+    comeback: str = "never_stops"
+    hosts: tuple[int, ...] = ()
+    down_max_s: float = math.inf
+    loss_max_s: float = math.inf
+
+
 @dataclass(frozen=True)
 class Violation:
     promise: str
@@ -130,10 +144,13 @@ class History:
     claims: list[Claim] = field(default_factory=list)
     # Those of `leased` that have the default wait. The others have chosen the shortest one.
     patient: set[str] = field(default_factory=set)
+    # Those of `leased` that have a mirror. No failover may cost them a row.
+    mirrored: set[str] = field(default_factory=set)
     # Requests to the plain container that each host has.
     plain: list[Request] = field(default_factory=list)
     # Rows that were found lost before.
     written_off: set[str] = field(default_factory=set)
+    forecasts: list[Forecast] = field(default_factory=list)
 
     def current(self, since: float) -> list[Episode]:
         """All applications served at `since`, so what had ended by then excuses nothing later."""
@@ -214,10 +231,15 @@ class History:
         first, last = min(it.ended for it in lost), max(it.ended for it in lost)
         what = f"{len(lost)} acknowledged rows of {last - first:.0f} s are lost"
         homes = {it.host for it in self.runs if it.application == application and it.has_data and it.ended >= since}
-        if not (len(homes) > 1 and any(self.may_fail_over(it, application) for it in recent)):
+        if application in self.mirrored:
+            yield Violation("Data", application, first, f"{what}, although it has a mirror")
+        elif not (len(homes) > 1 and any(self.may_fail_over(it, application) for it in recent)):
             yield Violation("Data", application, first, f"{what}, and no command or failed host explains that")
         elif last - first > MAX_LOSS_S:
             yield Violation("Data", application, first, f"{what}, with --max-loss {MAX_LOSS_S}s")
+        for told in (it for it in self.forecasts if it.application == application and it.loss in recent):
+            if told.comeback == "by_itself" and last - first > told.loss_max_s:
+                yield Violation("What-if", application, first, f"{what}, and not at most {told.loss_max_s:.0f} s")
 
     def one_writer(self, since: float, until: float) -> Iterator[Violation]:
         writers = sorted((it for it in self.runs if it.has_data and it.ended >= since), key=lambda it: it.began)
@@ -266,9 +288,38 @@ class History:
                 told.setdefault((claim.service, claim.host), Violation("Truth", runs[0].application, claim.began, what))
         yield from told.values()
 
+    def error_of(self, told: Forecast) -> str | None:
+        """The forecast is about one loss, so a second fault on one of its hosts, or a command, can excuse an error."""
+        loss, application = told.loss, told.application
+        others = [it for it in self.episodes if it is not loss and it.touches(loss.began, loss.ended)]
+        is_disturbed = any(self.may_stop(it, application) or set(it.hosts) & set(told.hosts) for it in others)
+        runs = [it for it in self.runs if it.application == application and it.has_data]
+        if told.comeback == "never_stops":
+            has_stopped = any(loss.began <= it.ended <= loss.ended for it in runs)
+            return "it has stopped" if has_stopped and not is_disturbed else None
+
+        ordered = min((it.began for it in others if it.kind in (Kind.HINT, Kind.RESTORE)), default=math.inf)
+        starts = [it for it in runs if it.host not in loss.hosts and loss.began < it.began < min(loss.ended, ordered)]
+        if starts and told.comeback == "when_you_act":
+            return f"it has started on p{starts[0].host} without a command"
+        if is_disturbed:
+            return None
+        if starts and starts[0].host not in told.hosts:
+            return f"it has started on p{starts[0].host}"
+        down_s = (starts[0].began if starts else min(loss.ended, ordered)) - loss.began
+        if told.comeback == "by_itself" and down_s > FORECAST_SLACK * told.down_max_s:
+            return f"it was down for {down_s:.0f} s"
+        return None
+
+    def foresight(self, since: float, until: float) -> Iterator[Violation]:
+        for told in (it for it in self.forecasts if since <= it.loss.ended < until):
+            if error := self.error_of(told):
+                said = f"{told.comeback} on {told.hosts} within {told.down_max_s:.0f} s"
+                yield Violation("What-if", told.application, told.loss.began, f"{error}, but the forecast was {said}")
+
     def judge(self, since: float, until: float) -> list[Violation]:
         """All promises but Data and Hints, which need the applications."""
-        checks = (self.uptime, self.cost, self.one_writer, self.once, self.truth)
+        checks = (self.uptime, self.cost, self.one_writer, self.once, self.truth, self.foresight)
         return [it for check in checks for it in check(since, until)]
 
     def timeline(self, violations: list[Violation], since: float, until: float) -> list[tuple[float, str]]:

@@ -2,7 +2,7 @@
 
 import unittest
 
-from promises import Claim, Episode, History, Kind, Request, Run
+from promises import Claim, Episode, Forecast, History, Kind, Request, Run
 
 
 def shop(*episodes: Episode, moves_at: float = 0, is_leased: bool = True) -> History:
@@ -40,6 +40,26 @@ class Promises(unittest.TestCase):
         self.assertEqual(broken(shop(fault(Kind.POWER, 1), moves_at=110), lost=range(30, 100)), ["Data"])
         self.assertEqual(broken(shop(fault(Kind.POWER, 1)), lost=range(90, 100)), ["Data"])
         self.assertEqual(broken(shop(fault(Kind.LINK, 1, 2), moves_at=110), lost=range(90, 100)), ["Data", "Uptime"])
+
+    def test_failover_to_a_mirror_loses_no_row(self) -> None:
+        for lost, expected in [(range(0), []), (range(99, 100), ["Data"])]:
+            history = shop(fault(Kind.POWER, 1), moves_at=110)
+            history.mirrored = {"shop"}
+            self.assertEqual(broken(history, lost=lost), expected)
+
+    def test_forecast_names_the_way_back_its_host_its_time_and_its_loss(self) -> None:
+        loss = fault(Kind.POWER, 1)
+        for told, moves_at, expected in [
+            (Forecast(loss, "shop", "by_itself", (2,), 10, 10), 110, []),
+            (Forecast(loss, "shop", "by_itself", (3,), 10, 10), 110, ["What-if"]),
+            (Forecast(loss, "shop", "by_itself", (2,), 10, 10), 125, ["What-if"]),
+            (Forecast(loss, "shop", "by_itself", (2,), 10, 5), 110, ["What-if"]),
+            (Forecast(loss, "shop", "when_you_act"), 110, ["What-if"]),
+            (Forecast(loss, "shop"), 110, ["What-if"]),
+        ]:
+            history = shop(loss, moves_at=moves_at)
+            history.forecasts = [told]
+            self.assertEqual(broken(history, lost=range(90, 100)), expected, told)
 
     def test_trouble_of_a_minute_loses_no_write_with_the_default_wait(self) -> None:
         for ended, expected in [(160, ["Data"]), (195, [])]:

@@ -5,6 +5,8 @@ import http.client
 import itertools
 import json
 import os
+import socket
+import ssl
 import xmlrpc.client
 from abc import ABC, abstractmethod
 from typing import Any
@@ -26,14 +28,23 @@ class Site(ABC):
         self.address, self.port = address, port
         self.rows: list[str] = []
         self.files: dict[str, bytes] = {}
+        self.domain = "localhost"
+        self.tls: ssl.SSLContext | None = None
+
+    def use_https(self, domain: str, root_certificate: str) -> None:
+        self.domain, self.port = domain, 443
+        self.tls = ssl.create_default_context(cadata=root_certificate)
 
     def request(
         self, path: str, body: bytes | None = None, kind: str = FORM, address: str | None = None, limit_s: float = 30
     ) -> bytes:
         connection = http.client.HTTPConnection(address or self.address, self.port, timeout=limit_s)
         try:
+            if self.tls:
+                stream = socket.create_connection((connection.host, self.port), limit_s)
+                connection.sock = self.tls.wrap_socket(stream, server_hostname=self.domain)
             # WordPress stores the name under which it was installed, and redirects to it.
-            connection.request("GET" if body is None else "POST", path, body, {"Host": "localhost", "Content-Type": kind})
+            connection.request("GET" if body is None else "POST", path, body, {"Host": self.domain, "Content-Type": kind})
             response = connection.getresponse()
             answer = response.read()
         except (OSError, http.client.HTTPException) as error:

@@ -11,13 +11,13 @@ import socket
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from applications import APPLICATIONS, copy_example, when_it_answers
+from applications import APPLICATIONS, copy_example, wait_for, when_it_answers
 from faults import is_frozen
 from hosts import SCRIPTS, CheckError, Finished, Hosts, arguments_of, require
 from promises import GAP_S, MAX_LOSS_S, Claim, Episode, History, Kind, Request, Run, Violation
@@ -65,16 +65,19 @@ def follow(run: Run, pid: int) -> None:
 
 
 class Workload:
-    """The Nth application begins on host N."""
+    """The Nth application begins on host N. Those in `mirrored` get the line `mirror: true`, and no other setting."""
 
-    def __init__(self, hosts: Hosts, names: list[str]) -> None:
-        self.hosts, self.history = hosts, History(set(FAILOVER), patient=PATIENT & set(names))
+    def __init__(self, hosts: Hosts, names: list[str], mirrored: Collection[str] = ()) -> None:
+        self.hosts = hosts
+        self.history = History({*FAILOVER, *mirrored}, patient=PATIENT & set(names) - set(mirrored), mirrored=set(mirrored))
         self.applications = {name: APPLICATIONS[name] for name in names}
         self.sites = {name: it.site(hosts.addresses[0], it.port) for name, it in self.applications.items()}
         self.services = {f"{it.project}/{it.name}": (name, it) for name in names for it in APPLICATIONS[name].services}
         self.folders: dict[str, Path] = {}
         # For each service, the variable REVISION that its file has.
         self.revisions = dict.fromkeys(self.services, "first")
+        # For some services, their `x-longshore`.
+        self.extensions: dict[str, dict[str, object]] = {}
         self.stopping = threading.Event()
         self.clients: list[Future[None]] = []
         self.violations: list[Violation] = []
@@ -99,9 +102,13 @@ class Workload:
 
     def deploy(self, project: str, through: int, *options: str) -> Finished:
         own = {it.name: key for key, (_, it) in self.services.items() if it.project == project}
-        services = {name: {"environment": [f"REVISION={self.revisions[key]}"]} for name, key in own.items()}
+        services = {
+            name: {"environment": [f"REVISION={self.revisions[key]}"], "x-longshore": self.extensions.get(key, {})}
+            for name, key in own.items()
+        }
+        settings = {"x-longshore": {"mirror": True}} if project in self.history.mirrored else {}
         override = Path(self.hosts.folder, f"{project}.yaml")
-        override.write_text(json.dumps({"services": services}))
+        override.write_text(json.dumps({"services": services} | settings))
         words = ["deploy", "-f", "compose.yaml", "-f", str(override), *options]
         return self.hosts.attempt_on(through, *words, cwd=self.folders[project], limit_s=DEPLOY_LIMIT_S)
 
@@ -119,7 +126,10 @@ class Workload:
         when_it_answers(self.sites[name].set_up)
 
     def protect(self, name: str) -> None:
-        failover = ["--failover", "auto", *FAILOVER[name].split()] if name in FAILOVER else []
+        is_mirrored = name in self.history.mirrored
+        failover = ["--failover", "auto", *FAILOVER[name].split()] if name in FAILOVER and not is_mirrored else []
+        if is_mirrored:
+            wait_for(f"the mirror of {name}", lambda: self.mirror_view(1, name).get("state") == "mirrored")
         self.hosts.command("point", "create", name)
         self.hosts.command("session", "set", name, "--points", POINTS, *failover)
 
@@ -174,6 +184,9 @@ class Workload:
     def show(self, host: int, *words: str) -> Any:
         """What a command prints as JSON, or None."""
         return json.loads(self.hosts.attempt_on(host, *words, "--format", "json", limit_s=QUESTION_LIMIT_S).stdout or "null")
+
+    def mirror_view(self, host: int, name: str) -> dict[str, Any]:
+        return self.show(host, "project", "mirror", name) or {}
 
     def question(self) -> None:
         while not self.stopping.wait(QUESTION_PAUSE_S):
@@ -255,8 +268,8 @@ class Workload:
 
 
 @contextlib.contextmanager
-def running_workload(hosts: Hosts, names: list[str]) -> Iterator[Workload]:
-    workload = Workload(hosts, names)
+def running_workload(hosts: Hosts, names: list[str], mirrored: Collection[str] = ()) -> Iterator[Workload]:
+    workload = Workload(hosts, names, mirrored)
     for number in hosts.numbers:
         threading.Thread(target=workload.watch_engine, args=[number], daemon=True).start()
     with ThreadPoolExecutor((len(names) + 1) * len(hosts.numbers) + 1) as pool:

@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import signal
 import time
 from datetime import datetime
@@ -40,23 +41,15 @@ KIND = HostsWithSystemd
 
 
 def set_up(hosts):
-    hosts.shop = Project(hosts, "shop", "postgres")
+    hosts.shop = Project(hosts, "shop", *hosts.databases)
     hosts.shop.settings = {"mirror": True}
     hosts.shop.start(on=2)
 
 
 def guarded_shop(hosts):
-    shop = hosts.shop
     hosts.heal()
-
-    def is_guarded():
-        view = shop.view("project inspect") or {}
-        is_idle = not any(job["running"] for job in view.get("jobs", []))
-        return is_idle and (view.get("failover") or {}).get("guarded") and shop.mirror_view()["state"] == "mirrored"
-
-    eventually(is_guarded, 120)
-    hosts.sync_disks()
-    return shop
+    hosts.shop.until_guarded()
+    return hosts.shop
 
 
 def last_start_s(shop):
@@ -68,9 +61,11 @@ def cut_power_of_the_home(hosts):
     """Returns the seconds until all containers ran again."""
     shop = guarded_shop(hosts)
     home, mirror = shop.home(), shop.mirror()
-    says(shop.type("ls shop"), f"If p{home} dies: shop starts on p{mirror} after", "and loses no synced write")
+    promise = f"If p{home} dies: shop starts on p{mirror} after .* and loses no synced write"
     with shop.losing_nothing():
         time.sleep(random.uniform(0, 2))
+        # Asked last, since a mirror on a busy machine can fall behind for a moment.
+        eventually(lambda: re.search(promise, shop.type("ls shop")))
         cut = time.time()
         hosts.lose(home)
     same(shop.running_on(), {mirror})

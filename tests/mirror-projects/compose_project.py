@@ -140,6 +140,17 @@ class Project:
         eventually(lambda: len((self.view("project inspect") or {}).get("volumes", [])) >= written)
         return self.until("mirrored")
 
+    def until_guarded(self):
+        """From then on, the loss of its home needs no command."""
+
+        def is_guarded():
+            view = self.view("project inspect") or {}
+            is_idle = not any(job["running"] for job in view.get("jobs", []))
+            return is_idle and (view.get("failover") or {}).get("guarded") and self.mirror_view()["state"] == "mirrored"
+
+        eventually(is_guarded, RETURN_LIMIT_S)
+        self.hosts.sync_disks()
+
     def home(self):
         return number_of(self.mirror_view()["home"])
 

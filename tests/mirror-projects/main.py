@@ -23,7 +23,9 @@ def main():
     parser.add_argument("suite")
     parser.add_argument("checks", nargs="*", help="parts of their names (default: all)")
     parser.add_argument("--hosts", type=int, help="default: HOSTS of the suite")
-    parser.add_argument("--cuts", type=int, default=6, help="number of power cuts in the suites `cuts` and `automatic`")
+    parser.add_argument("--cuts", type=int, default=6, help="number of power cuts in the suites that repeat them")
+    parser.add_argument("--applications", default="notes,php,wordpress", help="those of the suite `example_cuts`")
+    parser.add_argument("--databases", default="postgres", help="those of the suite `automatic`, beside its uploads")
     options = parser.parse_intermixed_args()
 
     seed = int(os.environ.setdefault("SEED", "1"))
@@ -33,6 +35,8 @@ def main():
     kind, is_lossy = getattr(suite, "KIND", MirrorHosts), getattr(suite, "HAS_LOSSY_DISKS", True)
     with mirror_hosts(options.longshore, options.hosts or suite.HOSTS, kind, is_lossy) as hosts:
         hosts.cuts = options.cuts
+        hosts.applications = options.applications.split(",")
+        hosts.databases = options.databases.replace(",", " ").split()
         run_checks(suite, hosts, options.checks)
 
 

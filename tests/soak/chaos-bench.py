@@ -4,6 +4,7 @@ Each round has one or two faults on different hosts, and often a command meanwhi
 what clients and engines have seen. The seed decides the rounds; a fault that aims at an application follows it to its host.
 
 `php` fails over after the shortest wait. `notes` has the default wait, and is compared with a plain container on its host.
+Those in --mirrored have only the line `mirror: true` instead. `what-if` is asked before each loss of a host.
 """
 
 import argparse
@@ -14,17 +15,21 @@ import re
 import shlex
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from typing import Any
 
 import faults
 from applications import APPLICATIONS, RETURN_LIMIT_S
-from hosts import CheckError, Finished, Hosts, running_hosts
-from promises import HEALTHY_AFTER_S, RESTART_S, Kind, Violation
+from hosts import CheckError, Finished, Hosts, require, running_hosts
+from promises import HEALTHY_AFTER_S, RESTART_S, Episode, Forecast, Kind, Violation
 from workload import DEPLOY_LIMIT_S, Workload, running_workload
 
-HOSTS, DISK_GIB = 5, 16
+HOSTS = 5
+# The disks are sparse. Each restore of a mirrored project leaves an image of 2.3 GiB.
+DISK_GIB = 64
 HINTS_MAX = 6
 OF_A_HOST: dict[Kind, Callable[[Hosts, int], contextlib.AbstractContextManager[None]]] = {
     Kind.POWER: faults.power_cut,
@@ -36,6 +41,8 @@ OF_A_HOST: dict[Kind, Callable[[Hosts, int], contextlib.AbstractContextManager[N
     Kind.SLOW_DISK: faults.slow_disk,
     Kind.FULL_DISK: faults.full_disk,
 }
+# The questions to `what-if`, in the order in which a round injects these faults.
+LOSSES = {Kind.POWER: "dies", Kind.CUT: "cut"}
 FAULTS = [*OF_A_HOST, Kind.LINK, Kind.KILL_CONTAINER]
 COMMANDS = [Kind.DEPLOY, Kind.DEPLOY_DATA, Kind.RESTORE]
 NAMES = {kind.name.lower(): kind for kind in FAULTS + COMMANDS}
@@ -109,8 +116,30 @@ class Chaos:
             stack.enter_context(workload.episode(step.kind, " and ".join(f"p{x} -> p{y}" for x, y in ways), (a, b)))
             stack.enter_context(faults.dropped(self.hosts, ways))
         else:
-            stack.enter_context(workload.episode(step.kind, f"p{a}", (a,)))
+            answer = self.ask_what_if(step.kind, a, taken) if step.kind in LOSSES else None
+            episode = stack.enter_context(workload.episode(step.kind, f"p{a}", (a,)))
             stack.enter_context(OF_A_HOST[step.kind](self.hosts, a))
+            if answer:
+                self.note_forecasts(episode, answer)
+
+    def ask_what_if(self, kind: Kind, host: int, taken: list[int]) -> Any:
+        asked = next(it for it in self.hosts.numbers if it not in taken)
+        answer = self.workload.show(asked, "what-if", LOSSES[kind], f"p{host}")
+        # Right after another loss, a group may have no leader.
+        require(answer or len(taken) > 1, f"`what-if {LOSSES[kind]} p{host}` gives no answer")
+        return answer
+
+    def note_forecasts(self, loss: Episode, answer: Any) -> None:
+        projects = {it["name"]: it for it in answer["forecasts"][0]["projects"]}
+        for name in self.workload.applications:
+            forecast = Forecast(loss, name)
+            if told := projects.get(name):
+                forecast.comeback = told["comeback"]
+                forecast.hosts = tuple(int(it.removeprefix("p")) for it in told["hosts"] + told["other_hosts"])
+                forecast.down_max_s = told["down_ms"][1] / 1000 if told["down_ms"] else math.inf
+                forecast.loss_max_s = math.inf if told["loss_max_ms"] is None else told["loss_max_ms"] / 1000
+                self.workload.say(f"  what-if: {name} {forecast.comeback} on {forecast.hosts} within {forecast.down_max_s} s")
+            self.workload.history.forecasts.append(forecast)
 
     def outcome(self, ended: Finished) -> bool:
         said = next((line for line in ended.stderr.splitlines() if line.startswith("error")), "")
@@ -176,9 +205,12 @@ class Chaos:
             typed.append(words)
             with workload.episode(Kind.HINT, f"longshore {shlex.join(words)}", (), name) as episode:
                 points = workload.show(up[0], "point", "ls", name) or []
+                whole_until_ms = workload.mirror_view(up[0], name).get("whole_until_ms")
                 ended = self.hosts.attempt_on(up[0], *words, cwd=workload.folders[name], limit_s=DEPLOY_LIMIT_S)
                 if self.outcome(ended) and points and {"failover", "restore"} & set(words):
                     episode.back_to = max(it["taken_at_ms"] - it["paused_ms"] for it in points) / 1000
+                    if whole_until_ms and "failover" in words and "--point" not in words:
+                        episode.back_to = whole_until_ms / 1000
             if "Usage:" in ended.stderr:
                 why = f"`longshore {shlex.join(words)}` is no command"
                 break
@@ -206,7 +238,7 @@ class Chaos:
         with ThreadPoolExecutor(1) as pool:
             with contextlib.ExitStack() as stack:
                 # A power cut would take the rules of an earlier fault with it.
-                for step in sorted(round.faults, key=lambda it: it.kind is not Kind.POWER):
+                for step in sorted(round.faults, key=lambda it: (it.kind is not Kind.POWER, it.kind is not Kind.CUT)):
                     self.inject(step, stack, taken)
                 command = None
                 if order := round.command:
@@ -237,7 +269,10 @@ class Chaos:
 def main(options: argparse.Namespace) -> None:
     print(f"seed {options.seed}", flush=True)
     plan = rounds(options.seed, [NAMES[it] for it in options.only], options.applications)
-    with running_hosts(options.longshore, HOSTS, DISK_GIB) as hosts, running_workload(hosts, options.applications) as workload:
+    with (
+        running_hosts(options.longshore, HOSTS, DISK_GIB) as hosts,
+        running_workload(hosts, options.applications, options.mirrored) as workload,
+    ):
         chaos, end, count = Chaos(workload), time.time() + options.minutes * 60, 0
         while time.time() < end:
             count, round, before = count + 1, next(plan), len(workload.violations)
@@ -245,7 +280,8 @@ def main(options: argparse.Namespace) -> None:
             chaos.play(round)
             if len(workload.violations) > before:
                 workload.say(f"  that was round {count} of --seed {options.seed}")
-        workload.conclude(f"seed {options.seed}, {count} rounds")
+        forecasts = dict(Counter(it.comeback for it in workload.history.forecasts))
+        workload.conclude(f"seed {options.seed}, {count} rounds, forecasts {forecasts}")
 
 
 if __name__ == "__main__":
@@ -255,6 +291,7 @@ if __name__ == "__main__":
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
     parser.add_argument("--only", nargs="+", choices=list(NAMES), default=list(NAMES), help="kinds of faults and commands")
     parser.add_argument("--applications", nargs="+", choices=list(APPLICATIONS), default=list(APPLICATIONS))
+    parser.add_argument("--mirrored", nargs="+", choices=list(APPLICATIONS), default=[], help="some of the applications")
     arguments = parser.parse_args()
     try:
         main(arguments)

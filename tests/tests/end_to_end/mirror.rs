@@ -45,3 +45,10 @@ fn postgres_loses_its_host_and_keeps_every_committed_row() {
         run_suite("mirror-projects", &["failover", "--hosts=2", "after_up", "home_loses"]);
     }
 }
+
+#[test]
+fn project_returns_on_its_mirror_without_a_command() {
+    if have(Tool::Docker) && have(Tool::ModernEngine) {
+        run_suite("mirror-projects", &["automatic", "--databases=", "returns_by_itself"]);
+    }
+}
