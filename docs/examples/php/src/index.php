@@ -17,6 +17,8 @@ set_exception_handler(function (Throwable $error) {
 });
 
 $db = new PDO('sqlite:/var/www/data/notes.sqlite');
+// A commit deletes the journal. By default SQLite does not sync that, so a power cut can undo the last commit.
+$db->exec('PRAGMA synchronous = EXTRA');
 $db->exec('CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL)');
 
 switch ($_SERVER['REQUEST_METHOD'] . ' ' . $_SERVER['DOCUMENT_URI']) {
