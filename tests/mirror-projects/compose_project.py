@@ -78,12 +78,14 @@ class Project:
         """The JSON of a command, or None if it fails."""
         return json.loads(self.attempt(f"{line} --format json").stdout or "null")
 
-    def write_file(self):
+    def content(self):
         mounts = [mount for keys in self.services.values() for mount in keys.get("volumes", [])]
         names = [mount.split(":")[0] for mount in mounts if mount[0].isalpha()]
         volumes = {name: {"external": True} if name in self.external else {} for name in names}
-        content = {"name": self.name, "services": self.services, "volumes": volumes, "x-longshore": self.settings}
-        (self.folder / "compose.yaml").write_text(json.dumps(content, indent=1))
+        return {"name": self.name, "services": self.services, "volumes": volumes, "x-longshore": self.settings}
+
+    def write_file(self):
+        (self.folder / "compose.yaml").write_text(json.dumps(self.content(), indent=1))
 
     def up(self, on=None, code=0):
         """`on`: the host of a new project."""
