@@ -25,7 +25,8 @@ UNIT
     systemctl --quiet --root "$work/host-$1" enable loop-devices
 }
 
-# The writer prints what it has synced. It also writes while it stops, so its volume must outlive it.
+# deploy_writer CONDITION...: waits for the condition. The writer prints what it has synced. It also writes while it stops, so its
+# volume must outlive it. Its very last line is not synced.
 deploy_writer() {
     local folder="$work/host-2/srv/writer"
     mkdir -p "$folder/root"
@@ -38,7 +39,7 @@ write() {
     done
     echo "synced $run-$1"
 }
-trap '/busybox sleep 1; write last; exit' TERM
+trap '/busybox sleep 1; write last; echo "$run-last" >>/data/unsynced; exit' TERM
 read -r run </proc/sys/kernel/random/uuid
 while :; do
     write $((count += 1))
@@ -60,13 +61,13 @@ volumes: {data: {}}
 COMPOSE
     must 2 docker import /srv/writer/image.tar images.invalid/writer:1
     { must 2 longshore up --file /srv/writer/compose.yaml --on host-2 && touch "$work/deployed"; } &
-    wait_until "$MIRRORED_TIMEOUT_S" is_converted || fail_mirror "the project does not become mirrored"
+    wait_until "$MIRRORED_TIMEOUT_S" "$@" || fail_mirror "the project does not become mirrored"
 }
 
 # fail_mirror MESSAGE
 fail_mirror() {
     local host
-    for host in 1 2; do
+    for host in "${!booted[@]}"; do
         journal "$host" --lines 40 --unit 'longshore*' >&2 || true
     done
     die "$1"
@@ -95,7 +96,7 @@ is_converted() { read_writer && [[ -e "$work/deployed" ]] && is_mirrored; }
 
 # Adds to the list of what the writer has printed. A container takes its log with it.
 read_writer() {
-    { grep -hoE '(synced|failed) [0-9a-f-]{36}-\w+' "$work"/host-2/var/lib/docker/containers/*/*-json.log 2>/dev/null || true; } |
+    { grep -hoE '(synced|failed) [0-9a-f-]{36}-\w+' "$work"/host-*/var/lib/docker/containers/*/*-json.log 2>/dev/null || true; } |
         sort --unique --output "$work/printed" - "$work/printed"
 }
 
@@ -318,25 +319,22 @@ test_mirror_removal() {
     good "the project returns with the package"
 }
 
+# start_mirror_fleet HOSTS
 start_mirror_fleet() {
-    local host join
-    for host in 1 2; do
+    local host
+    for ((host = 1; host <= $1; host++)); do
         make_mirror_host "$host"
         boot "$host"
-        install_package "$host"
     done
-    join="$(on 1 longshore init --service | sed -n 's/^    //p')"
-    # shellcheck disable=SC2086 # The command's words.
-    must 2 $join
-    wait_until 10 nodes_alive 1 2 || die "two nodes are expected"
+    form_fleet "$1"
     touch "$work/printed"
 }
 
 # test_mirror REBOOTS
 test_mirror() {
-    start_mirror_fleet
+    start_mirror_fleet 2
     step "A mirrored project"
-    deploy_writer
+    deploy_writer is_converted
     expect_mirrored "after the deploy"
     test_mirror_units
     step "Restarts and an upgrade while it writes"
