@@ -171,6 +171,7 @@ impl Running {
             () = shutdown.cancelled() => Ok(Exit::Stopped),
             () = self.left.cancelled() => {
                 self.store.mark_gone("has left the fleet")?;
+                Box::pin(self.points.stop_copies()).await;
                 Runtime::sleep(REPLY_DELAY).await;
                 Ok(Exit::Left)
             }
@@ -181,6 +182,7 @@ impl Running {
                 let leaves = why == MemberStatus::Left || self.left.is_cancelled();
                 let why = if leaves { "has left the fleet" } else { "was removed from the fleet" };
                 self.store.mark_gone(why)?;
+                Box::pin(self.points.stop_copies()).await;
                 if leaves { Ok(Exit::Left) } else { Err(NodeError::Gone { why: why.into() }) }
             }
             refused = self.core.lineage.refused() => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use longshore_core::{FormatLevel, GroupId, NodeId, Runtime};
 use longshore_model::codec;
 use longshore_model::partition::{PartitionState, WorkVersion};
-use longshore_model::projects::ProjectRoutes;
+use longshore_model::projects::{Project, ProjectRoutes};
 use parking_lot::Mutex;
 
 use super::Projects;
@@ -52,11 +52,23 @@ pub(super) struct Publisher {
     deliveries: Arc<Mutex<BTreeMap<NodeId, Delivery>>>,
 }
 
+/// Projects on one network learn of each other's mirrors from their routes. No session has a mirror
+/// before all nodes can decode that field.
+fn routes_with_mirror(state: &PartitionState, project: &Project) -> ProjectRoutes {
+    let mut routes = project.routes(state.operations());
+    let session = state.sessions().get(&project.name).filter(|session| session.mirror_setting().is_some());
+    let mirror = session
+        .and_then(|session| session.mirror_host(&Vec::from_iter(state.operations().stateful(&project.name))));
+    for site in routes.services.iter_mut().filter_map(|service| service.site.0.as_mut()) {
+        *site.mirror = mirror;
+    }
+    routes
+}
+
 /// The routes of all projects of a group, without the fields that some node cannot decode at
 /// `level`.
 fn routes_of(state: &PartitionState, level: FormatLevel) -> Vec<ProjectRoutes> {
-    let mut all: Vec<ProjectRoutes> =
-        state.projects().all().map(|project| project.routes(state.operations())).collect();
+    let mut all = Vec::from_iter(state.projects().all().map(|project| routes_with_mirror(state, project)));
     for service in all.iter_mut().flat_map(|project| &mut project.services) {
         if level < FormatLevel::V0_15 {
             *service.site = None;

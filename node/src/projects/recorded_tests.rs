@@ -137,12 +137,15 @@ fn requests_and_replies_are_encoded_as_recorded() {
         names: [("net".to_owned(), ["www".to_owned()].into())].into(),
         hold,
         home: Some(NodeId(822)),
+        mirror: None.into(),
         standby: Some(NodeId(823)),
     };
     let with_site =
         |hold| ServiceRoutes { site: Some(site(hold)).into(), ..routes().projects[0].services[0].clone() };
     let sites = vec![("routes-with-sites", [Hold::Data, Hold::Settings, Hold::Nothing].map(with_site))];
     records.check(sites, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);
+    let mirrored = Site { mirror: Some(NodeId(840)).into(), ..site(Hold::Data) };
+    records.check_stored(vec![("site-with-mirror", mirrored)]);
     let walls = Walls { allow: vec!["ci-*".into()], is_closed: true, is_of_new_project: false }.into();
     let walled = vec![("routes-with-walls", ServiceRoutes { walls, ..with_site(Hold::Data) })];
     records.check(walled, |reply| wire::encode_reply(reply).to_vec(), wire::decode_reply);

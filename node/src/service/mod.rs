@@ -241,7 +241,17 @@ impl NodeApi {
     /// Fails unless every node of the fleet knows the formats of `level`. Right after an upgrade, it
     /// waits a moment for the fleet to agree on that.
     async fn require_format(&self, level: FormatLevel) -> Result<(), ApiError> {
-        until_agreed(&self.core, level).await.map_err(group_error)
+        let Err(error) = until_agreed(&self.core, level).await else { return Ok(()) };
+        let outdated = self.core.group.with_state(|state| {
+            let profiles = state.membership.members().map(|node| &node.profile);
+            let outdated = profiles.filter(|profile| FormatLevel::known_by(&profile.version) < level);
+            Vec::from_iter(outdated.map(|profile| format!("{} ({})", profile.name, profile.version)))
+        });
+        if outdated.is_empty() {
+            return Err(group_error(error));
+        }
+        let names = views::list_names(&Vec::from_iter(outdated.iter().map(String::as_str)));
+        Err(group_error(error).hint(format!("upgrade {names}; `longshore node ls` shows the versions")))
     }
 
     /// Waits until the local state has everything that was committed before this call.

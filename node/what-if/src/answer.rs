@@ -9,7 +9,7 @@ use longshore_api::what_if::words::summary;
 use longshore_api::what_if::{ProjectFacts, host_loss};
 use longshore_core::NodeId;
 use longshore_model::container::{Spot, written_path};
-use longshore_model::projects::{Project, Service, spot_of};
+use longshore_model::projects::{Neighbour, Project, Service, spot_of};
 
 use crate::findings::{Limits, finding};
 use crate::fleet::{Application, Fleet, containers};
@@ -153,6 +153,7 @@ fn forecast(fleet: &Fleet, event: &Event, limits: &Limits, depth: Depth) -> Fore
             draft.add(outcome, findings, limits);
         }
     }
+    draft.forecast.notes.extend(parted_projects(&situation, moved));
     situation.describe_majorities(&mut draft.forecast);
     situation.describe_front(&mut draft.forecast);
     if event.is_one_link() {
@@ -178,6 +179,25 @@ fn forecast(fleet: &Fleet, event: &Event, limits: &Limits, depth: Depth) -> Fore
             .map(|it| it.0)
     };
     draft.finish(fleet, limits, &free_memory)
+}
+
+/// Names the projects on one network that end on different hosts, as when their mirrors differ.
+fn parted_projects(situation: &Situation<'_>, moved: BTreeMap<String, Neighbour>) -> Vec<String> {
+    let mut all = Vec::from_iter(moved.into_values());
+    all.retain(|it| it.home.is_some_and(|home| situation.is_left(home) && !situation.taken.contains(&home)));
+    let with_host = |it: &Neighbour| format!("{} on {}", it.name, situation.fleet.names(it.home).concat());
+
+    let mut notes = Vec::new();
+    for (at, own) in all.iter().enumerate() {
+        for (other, network) in own.apart(&all[at + 1..]) {
+            notes.push(format!(
+                "{} and {} are then apart, although they share the network {network}.",
+                with_host(own),
+                with_host(other)
+            ));
+        }
+    }
+    notes
 }
 
 /// A forecast that lacks what only all applications together decide.

@@ -155,7 +155,10 @@ impl Application {
 impl Fleet {
     /// Lets projects on one network know each other, and puts those first that the others follow.
     pub fn set_applications(&mut self, mut all: Vec<Application>) {
-        let neighbour = |it: &Application| it.copy.project()?.neighbour();
+        let neighbour = |it: &Application| {
+            let mirror = it.copy.session().and_then(|session| session.mirror_host(&it.copy.stateful()));
+            Some(Neighbour { mirror, ..it.copy.project()?.neighbour()? })
+        };
         all.sort_by_cached_key(|it| (neighbour(it).map(|own| own.hold), it.copy.name.clone()));
         let (mut known, mut users) =
             (Vec::from_iter(all.iter().filter_map(neighbour)), BTreeMap::<String, u32>::new());

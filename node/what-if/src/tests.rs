@@ -3,7 +3,8 @@
 use longshore_api::types::*;
 use longshore_api::what_if::page;
 use longshore_core::{GroupId, NodeId};
-use longshore_model::projects::{Deployment, Patience, ProjectChange};
+use longshore_model::container::{Attachment, NetworkSpec};
+use longshore_model::projects::{Deployment, Patience, ProjectChange, set_versions};
 use longshore_model::rehearsal::Rehearsal;
 use longshore_model::sessions::{
     ImageCopyId, JobRequest, Member, MirrorSetting, MirroredImage, Mode, NO_LOSS_MS, Record, SessionChange,
@@ -126,29 +127,61 @@ fn removal_of_a_host_is_not_advised_while_it_has_the_only_data_of_another_projec
     }
 }
 
-/// `shop` runs on h3, allows no loss, and has its mirror on h2.
+/// Lets an application on h3 allow no loss, and gives it a mirror.
+fn add_mirror(application: &mut Application, mirror: u64, mode: Mode, in_sync: bool) {
+    let member = |node| Member { node, copy: ImageCopyId(node) };
+    let copy = &application.copy;
+    let mut session = copy.session().unwrap().clone();
+    session.failover.as_mut().unwrap().max_loss_ms = NO_LOSS_MS;
+    *session.backup.settings.mirror = Some(MirrorSetting::default());
+    session.volumes.insert("data".to_owned(), "data".to_owned());
+    session.mirroring.images.push(MirroredImage {
+        record: Record { mirror: Some(member(mirror)), in_sync, ..Record::new(3, member(3), mode) },
+        size_bytes: 1 << 30,
+        volumes: session.volumes.clone(),
+        since: copy.at.time,
+        since_ms: 0,
+        faults: [].into(),
+        is_spare: false.into(),
+        superseded: None,
+    });
+    let runs = copy.runs().cloned().collect();
+    application.copy =
+        Rehearsal { at: copy.at, ..Rehearsal::new(session, copy.project().cloned(), runs, copy.at.time) };
+}
+
+/// `shop` runs on h3, and has its mirror on h2.
 fn mirrored(mode: Mode, in_sync: bool) -> Fleet {
-    with(3, &["db"], MAX_LOSS, |shop| {
-        let member = |node| Member { node, copy: ImageCopyId(node) };
-        let copy = &shop.copy;
-        let mut session = copy.session().unwrap().clone();
-        session.failover.as_mut().unwrap().max_loss_ms = NO_LOSS_MS;
-        *session.backup.settings.mirror = Some(MirrorSetting::default());
-        session.volumes.insert("data".to_owned(), "data".to_owned());
-        session.mirroring.images.push(MirroredImage {
-            record: Record { mirror: Some(member(2)), in_sync, ..Record::new(3, member(3), mode) },
-            size_bytes: 1 << 30,
-            volumes: session.volumes.clone(),
-            since: copy.at.time,
-            since_ms: 0,
-            faults: [].into(),
-            is_spare: false.into(),
-            superseded: None,
-        });
-        let runs = copy.runs().cloned().collect();
-        shop.copy =
-            Rehearsal { at: copy.at, ..Rehearsal::new(session, copy.project().cloned(), runs, copy.at.time) };
-    })
+    with(3, &["db"], MAX_LOSS, |shop| add_mirror(shop, 2, mode, in_sync))
+}
+
+#[test]
+fn projects_on_one_network_follow_a_mirror_or_are_said_to_part() {
+    let after_the_loss = |mirror_of_blog: Option<u64>, mirror_of_shop| {
+        let mut fleet = sample::fleet(3);
+        let on_edge = |(name, mirror): (&str, Option<u64>)| {
+            let mut deployment = deployment(name, &["db"], 3);
+            let network = NetworkSpec { name: "edge".into(), ..NetworkSpec::default() };
+            let setup = deployment.services[0].container.service.as_deref_mut().unwrap();
+            setup.networks.push(Attachment { network, aliases: vec![name.into()], ..Attachment::default() });
+            set_versions(&mut deployment.services);
+            let mut application = application(&fleet, deployment, MAX_LOSS);
+            if let Some(mirror) = mirror {
+                add_mirror(&mut application, mirror, Mode::Automatic, true);
+            }
+            application
+        };
+        let all = Vec::from([("blog", mirror_of_blog), ("shop", Some(mirror_of_shop))].map(on_edge));
+        fleet.set_applications(all);
+        dies(&fleet, &[3])
+    };
+    let apart = "blog on h1 and shop on h2 are then apart, although they share the network edge.".to_owned();
+    for mirror in [1, 2] {
+        let forecast = after_the_loss(None, mirror);
+        assert!(forecast.projects.iter().all(|it| it.hosts == [format!("h{mirror}")]), "{forecast:?}");
+        assert!(!forecast.notes.iter().any(|note| note.contains("apart")));
+    }
+    assert!(after_the_loss(Some(1), 2).notes.contains(&apart));
 }
 
 #[test]
@@ -168,6 +201,18 @@ fn only_a_mirror_in_sync_takes_over_by_itself_and_loses_nothing() {
     assert_eq!(
         manual.findings[0].afterwards.as_deref(),
         Some("longshore project failover shop --confirmed-off")
+    );
+}
+
+#[test]
+fn manual_mirror_is_advised_a_failover_without_a_loss() {
+    let mut fleet = mirrored(Mode::Manual, true);
+    let mut shop = Application::clone(&fleet.applications[0]);
+    shop.copy.change_session(SessionChange::SetFailover { max_loss_ms: None }).unwrap();
+    fleet.set_applications(vec![shop]);
+    assert_eq!(
+        fixes(&dies(&fleet, &[3])),
+        [(FindingKind::StaysDown, "longshore project set shop --failover auto --max-loss 0s")]
     );
 }
 

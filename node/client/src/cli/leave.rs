@@ -7,7 +7,7 @@ use clap::Args;
 use super::cli_context::CliContext;
 use super::drain::{named, staying_in_words};
 use super::error::{CliError, Exit};
-use super::output;
+use super::{mirror_departure, output};
 use longshore_api::config::units::parse_duration;
 use longshore_api::types::{LeaveQuery, LeaveView};
 
@@ -27,7 +27,7 @@ pub(super) struct LeaveArgs {
 }
 
 pub(super) async fn leave(cli: &mut CliContext<'_>, args: LeaveArgs) -> Result<(), CliError> {
-    let warnings = unreturned_data(cli).await;
+    let warnings = unreturned_data(cli).await + &mirror_departure::notes(&cli.client, "self").await;
     cli.terminal.report(&warnings);
     let question = format!(
         "Remove the node at {} from its fleet for good and stop it? Its state directory stays, but no node can start on it again.",

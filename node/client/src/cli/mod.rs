@@ -52,6 +52,7 @@ mod launch_hosts;
 mod leave;
 mod man;
 mod metrics;
+mod mirror_departure;
 mod mirror_view;
 mod namespaces;
 mod new_file;

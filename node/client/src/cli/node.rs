@@ -217,6 +217,8 @@ pub(super) async fn node(cli: &mut CliContext<'_>, command: NodeCommand) -> Resu
         NodeCommand::Drain(args) => drain::drain(cli, args).await.map_err(with_list_hint),
         NodeCommand::Fence(args) => super::points::fence(cli, args).await,
         NodeCommand::Rm { node, force, yes } => {
+            let notes = super::mirror_departure::notes(&cli.client, &node).await;
+            cli.terminal.report(&notes);
             if force {
                 let removal =
                     cli.client.node_removal(&node).await.map_err(|error| with_list_hint(error.into()))?;

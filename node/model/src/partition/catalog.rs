@@ -14,7 +14,9 @@ use super::PartitionState;
 use crate::codec;
 use crate::operations::{CopyId, Kept, Occasion, OperationId, SessionId};
 use crate::projects::Project;
-use crate::sessions::{Backup, POINTS_MAX, Point, Session, SessionError, SessionInfo, SessionReply};
+use crate::sessions::{
+    Backup, MirroredImage, POINTS_MAX, Point, Session, SessionError, SessionInfo, SessionReply,
+};
 
 /// A larger entry would not fit into a command.
 const ENTRY_BYTES_MAX: usize = 960 << 10;
@@ -82,13 +84,14 @@ impl CatalogEntry {
         SessionInfo { session: self.session, runs: self.runs, values: Default::default(), now }
     }
 
-    /// The nodes that hold its points, run it, or stand by for it.
+    /// The nodes that hold its points, run it, mirror it, or stand by for it.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
         let holders = self.session.points.iter().flat_map(|point| &point.holders).map(|holder| holder.node);
         let homes = self.runs.iter().filter(|run| !run.volumes().is_empty()).map(|run| run.copies[0].node);
         let hosts =
             self.project.iter().flat_map(|it| it.home.into_iter().chain(it.standby.map(|it| it.node)));
-        holders.chain(homes).chain(hosts).collect()
+        let mirrors = self.session.mirroring.images.iter().filter_map(MirroredImage::mirror);
+        holders.chain(homes).chain(hosts).chain(mirrors).collect()
     }
 }
 
@@ -182,6 +185,7 @@ impl PartitionState {
                 (auto.lease, auto.happened, auto.points_from) = (None, Vec::new(), LogTime(now.0 + 1));
             }
             session.changed = now;
+            session.mirroring.restart_times(now);
             session.backup.last_points.values_mut().for_each(|last| last.noted = LogTime(0));
             session.covered.values_mut().for_each(|since| *since = LogTime(0));
             self.sessions.revive(session);

@@ -11,6 +11,7 @@ use longshore_core::NodeId;
 
 use super::record::Project;
 use super::service::{Copies, Service};
+use crate::added::Added;
 use crate::operations::placement::{PlacementConstraints, lot};
 
 /// Most containers of a service whose own names are listed.
@@ -31,9 +32,11 @@ pub enum Hold {
 pub struct Site {
     /// For each network: the names that lead to the service's containers.
     pub names: BTreeMap<String, BTreeSet<String>>,
-    /// Hold, home and standby are those of the service's project.
+    /// Hold, home, mirror and standby are those of the service's project.
     pub hold: Hold,
     pub home: Option<NodeId>,
+    /// Since release 0.30.0.
+    pub mirror: Added<Option<NodeId>, 2>,
     pub standby: Option<NodeId>,
 }
 
@@ -44,6 +47,8 @@ pub struct Neighbour {
     pub networks: BTreeSet<String>,
     pub hold: Hold,
     pub home: Option<NodeId>,
+    /// The host of its mirror. The project's own record lacks that: it comes from the session.
+    pub mirror: Option<NodeId>,
     pub standby: Option<NodeId>,
 }
 
@@ -157,7 +162,7 @@ impl Project {
         let standby = self.standby.map(|standby| standby.node);
         move |service| {
             let home = if service.copies == Copies::Global { None } else { self.home };
-            Site { names: service.names(&self.services), hold, home, standby }
+            Site { names: service.names(&self.services), hold, home, mirror: None.into(), standby }
         }
     }
 
@@ -172,6 +177,7 @@ impl Project {
             networks,
             hold: self.hold(),
             home: self.home,
+            mirror: None,
             standby: self.standby.map(|standby| standby.node),
         })
     }
@@ -204,14 +210,14 @@ impl Neighbour {
         // A site ties the project to nothing if it has no home, as for a global service, or if it
         // has names on no network.
         let sites: Vec<&Site> = sites.filter(|site| site.home.is_some() && !site.names.is_empty()).collect();
-        // `hold` (what keeps it on its host), `home` and `standby` are the project's, so any site
-        // will do.
+        // `hold` (what keeps it on its host) and the hosts are the project's, so any site will do.
         let first = sites.first()?;
         Some(Self {
             name: name.to_owned(),
             networks: sites.iter().flat_map(|site| site.names.keys()).cloned().collect(),
             hold: first.hold,
             home: first.home,
+            mirror: *first.mirror,
             standby: first.standby,
         })
     }
@@ -254,9 +260,24 @@ impl Neighbour {
         follows.then_some(best)
     }
 
+    /// The companions that have data on the host of this project.
+    pub fn companions_with_data<'a>(&self, all: &'a [Self]) -> Vec<&'a Self> {
+        let mut companions = self.companions(all);
+        companions.retain(|other| other.hold == Hold::Data && other.home == self.home);
+        companions
+    }
+
+    /// The host on which this project and its companions should all have their mirrors, since each
+    /// fails over to its own. It is that of the first by name that has one.
+    pub fn shared_mirror(&self, all: &[Self]) -> Option<NodeId> {
+        let mirrored =
+            self.companions_with_data(all).into_iter().chain([self]).filter(|it| it.mirror.is_some());
+        mirrored.min_by_key(|project| &project.name)?.mirror
+    }
+
     /// Sorts the hosts to which this project's data could move, if its companions (the projects
-    /// that share a network) have data too. Their hosts come first, and the rest in an order that
-    /// is the same for each companion.
+    /// that share a network) have data too. Their hosts come first, then that of their mirrors, and
+    /// the rest in an order that is the same for each companion.
     pub fn rank_hosts(&self, all: &[Self], hosts: &mut [NodeId]) {
         let mut with_data = self.companions(all);
         with_data.retain(|companion| companion.hold == Hold::Data);
@@ -266,7 +287,10 @@ impl Neighbour {
         let seed = first_companion.min(&self.name);
         let lacks_companions =
             |node: &NodeId| with_data.iter().all(|companion| companion.home != Some(*node));
-        hosts.sort_by_key(|node| (lacks_companions(node), lot(&[seed.as_bytes(), &node.0.to_le_bytes()])));
+        let mirror = self.shared_mirror(all);
+        hosts.sort_by_key(|node| {
+            (lacks_companions(node), Some(*node) != mirror, lot(&[seed.as_bytes(), &node.0.to_le_bytes()]))
+        });
     }
 
     /// The projects on other hosts that this one shares a network with, each with that network.

@@ -93,7 +93,9 @@ impl Session {
             }
             MirrorChange::Fault { image, node, fault } => {
                 let image = self.mirroring.image_mut(image)?;
-                image.copy_on(node).ok_or(SessionError::Changed)?;
+                if fault.is_some() && image.copy_on(node).is_none() {
+                    return Err(SessionError::Changed);
+                }
                 image.set_fault(node, fault, context.now);
             }
             MirrorChange::Settle { image, has_own_writes } => {
@@ -142,6 +144,7 @@ impl Session {
             return;
         }
         let from_ms = promotion.seal.whole_until_ms;
+        self.generations.note_lossy_promotion(promotion.switched_ms, from_ms);
         self.add_set_aside(SetAside {
             generation: promotion.generation,
             node,

@@ -36,6 +36,12 @@ impl MirroredImage {
 }
 
 impl Session {
+    /// The node with the mirror of `runs`, in sync or not, unless it has reported a fault.
+    pub fn mirror_host(&self, runs: &[&Kept]) -> Option<NodeId> {
+        let image = self.present_image(runs)?;
+        image.mirror().filter(|node| image.fault_of(*node).is_none())
+    }
+
     /// The node that has every write which `runs` have synced, even if their host is cut off.
     pub fn lossless_mirror(&self, runs: &[&Kept]) -> Option<NodeId> {
         self.whole_image(runs)?.lossless_mirror()

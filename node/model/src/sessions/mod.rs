@@ -32,6 +32,7 @@ mod leaving;
 mod limits;
 mod mirror;
 mod mirror_changes;
+mod mirror_leftovers;
 mod mirror_takeover;
 mod mounts;
 mod names;

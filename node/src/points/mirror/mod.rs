@@ -9,9 +9,13 @@
 //! | [`staging`] | the steps of jobs that fill volumes in an image |
 //! | [`promotion`] | the steps of a failover or a move to the mirror |
 //! | [`shutdown`] | moves projects to their mirrors when this host shuts down |
+//! | [`companions`] | keeps the mirrors of projects that share a network on one host |
+//! | [`departure`] | gives up the copies of a node that leaves the fleet |
 //! | [`requests`] | what other nodes and users ask about copies |
 
+mod companions;
 mod conversion;
+mod departure;
 mod modes;
 mod promotion;
 mod requests;

@@ -49,7 +49,7 @@ impl Points {
     }
 
     /// Whether a session would lack nothing on a node, once that responds.
-    async fn could_run_on(&self, info: &SessionInfo, node: NodeId) -> Result<bool, Failure> {
+    pub(super) async fn could_run_on(&self, info: &SessionInfo, node: NodeId) -> Result<bool, Failure> {
         let project = self.router.project(&info.session.name).await?;
         let project = project.as_ref().map(|info| &*info.project);
         let runs = Vec::from_iter(info.runs.iter().map(RunPlan::of));

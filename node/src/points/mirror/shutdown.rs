@@ -25,7 +25,9 @@ impl Points {
     /// Returns when the projects that could fail over without a loss have left this host, or have
     /// failed to. Call it while the node announces its stop.
     pub(in crate::points) async fn leave_before_a_shutdown(self: &Arc<Self>) {
-        let may_leave = |note: &CopyNote| note.is_home() && note.image.record.may_promote();
+        let may_leave = |note: &CopyNote| {
+            note.is_home() && note.image.record.may_promote() && self.companions_can_follow(note)
+        };
         let notes = Vec::from_iter(self.local_copies().notes().into_iter().filter(may_leave));
         let Ok(host) = self.mirror_host() else { return };
         if notes.is_empty() || !host.is_shutting_down().await {

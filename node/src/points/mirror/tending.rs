@@ -155,7 +155,7 @@ impl Points {
 
     /// What the log lacks about one copy on this host.
     async fn news_of_copy(
-        &self,
+        self: &Arc<Self>,
         info: &SessionInfo,
         image: &MirroredImage,
         copy: CopyId,
@@ -208,7 +208,11 @@ impl Points {
 
     /// Gives the image of the present generation a mirror, or a better one, and takes that of a
     /// retained generation away.
-    async fn change_of_mirror(&self, info: &SessionInfo, image: &MirroredImage) -> Option<RecordChange> {
+    async fn change_of_mirror(
+        self: &Arc<Self>,
+        info: &SessionInfo,
+        image: &MirroredImage,
+    ) -> Option<RecordChange> {
         let session = &info.session;
         let runs: Vec<&Kept> = info.runs.iter().collect();
         if !session.uses_image(image) || Self::mirrored_image(session, &runs).is_none() {
@@ -222,14 +226,16 @@ impl Points {
 
         let is_given_up = image.mirror().is_some_and(|mirror| self.is_given_up_as_mirror(image, mirror));
         let is_working = image.mirror().is_some_and(|mirror| image.fault_of(mirror).is_none());
-        if is_working && !is_given_up {
-            return None;
+        // The next pass chooses another host, if the fleet has one.
+        if image.mirror().is_some_and(|mirror| !self.is_member(mirror)) {
+            return Some(RecordChange::SetMirror(None));
         }
-        let candidates = self.mirror_candidates(info, self.core.me).await.ok()?;
-        // A host that has failed a while ago is still better than one that has left the fleet.
-        let has_left = image.mirror().is_some_and(|mirror| !self.is_member(mirror));
-        let last_resort = candidates.first().copied().filter(|_| has_left);
-        let node = image.next_mirror(&candidates, is_given_up, info.now).or(last_resort)?;
+        let node = if is_working && !is_given_up {
+            Box::pin(self.able_mirror_to_join(info, image)).await?
+        } else {
+            let candidates = self.mirror_candidates(info, self.core.me).await.ok()?;
+            image.next_mirror(&candidates, is_given_up, info.now)?
+        };
         Some(RecordChange::SetMirror(Some(Member { node: node.0, copy: new_copy_id() })))
     }
 
@@ -242,7 +248,8 @@ impl Points {
     }
 
     /// The nodes that could be the mirror of a session on `home`, the best first. Those on which it
-    /// would lack nothing come before the others, and among them those in another zone.
+    /// would lack nothing come before the others. Among them, the host with the mirrors of the
+    /// projects on its networks is the best, and then those in another zone.
     pub(crate) async fn mirror_candidates(
         &self,
         info: &SessionInfo,
@@ -260,7 +267,9 @@ impl Points {
         let mut nodes = self
             .ranked(fleet.clone(), session, &runs, session.newest(), Some(home))
             .map_err(Failure::lasting)?;
-        nodes.sort_by_key(|node| (!complete.contains(node), is_beside_the_home(*node)));
+        let shared = self.shared_mirror(&session.name, None);
+        nodes
+            .sort_by_key(|node| (!complete.contains(node), Some(*node) != shared, is_beside_the_home(*node)));
         Ok(nodes)
     }
 

@@ -41,11 +41,13 @@ impl Scheduler {
     }
 
     /// Reminds the nodes whose copies of mirrored images may lag behind the record. Returns the
-    /// changes that forget the discarded copies of former members.
+    /// changes that forget what former members had.
     pub(super) fn remind_mirrors(&self, session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
         let is_leaving = |node: NodeId| nodes.draining.contains(&node) || !nodes.is_reliable(node);
-        let losing_mirrors =
-            session.mirroring.images.iter().filter(|image| image.mirror().is_some_and(is_leaving));
+        let losing_mirrors = session.mirroring.images.iter().filter(|image| {
+            image.mirror().is_some_and(is_leaving)
+                || self.points.mirror_to_join(&session.name, image).is_some()
+        });
         for node in
             session.nodes_with_mirror_work().into_iter().chain(losing_mirrors.map(MirroredImage::home))
         {
@@ -53,8 +55,6 @@ impl Scheduler {
                 self.points.remind(node, &session.name, Duty::Mirror);
             }
         }
-        let discarded = session.mirroring.discarded.iter().map(|old| old.member);
-        let gone = discarded.filter(|member| !nodes.members.contains(&NodeId(member.node)));
-        gone.map(|member| SessionChange::Mirror(MirrorChange::Forget(member.copy))).collect()
+        session.forget_copies_on(|node| !nodes.members.contains(&node))
     }
 }

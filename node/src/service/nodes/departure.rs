@@ -110,6 +110,7 @@ impl DepartureService for NodeApi {
         self.check_others_reachable(me)?;
         if !query.force {
             self.check_volumes(me).await?;
+            self.work.points.check_own_mirrors().await.map_err(|failure| mirror_stays(failure.text))?;
         }
         let name = self.core.group.with_state(|s| name_of(s, me));
         let availability = Some(self.order(Availability::Draining, None));
@@ -128,6 +129,11 @@ impl DepartureService for NodeApi {
         // Other nodes may have failed in the meantime.
         let points = if query.force { Ok(()) } else { self.until_points_are_copied(give_up).await };
         may_go().and(points).and(images).map_err(stays_drained)?;
+        // Last of all, so that a node which stays keeps its mirrors.
+        let copies = Box::pin(self.until_copies_are_given_up(give_up)).await;
+        if !query.force {
+            copies.map_err(stays_drained)?;
+        }
         let led = leads(&self.core.group.status());
         // The leader may release this node before its replica has applied the command.
         tokio::select! {
@@ -342,6 +348,17 @@ impl NodeApi {
         Ok(())
     }
 
+    /// Deletes this node's mirrors. Fails if one must stay, or is left at `give_up`.
+    async fn until_copies_are_given_up(&self, give_up: Instant) -> Result<(), ApiError> {
+        while let Err(failure) = self.work.points.give_up_copies().await {
+            if !failure.may_pass || Instant::now() >= give_up {
+                return Err(mirror_stays(failure.text));
+            }
+            Runtime::sleep(CHECK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     /// Fails if this node still has the only copy of a needed image at `give_up`.
     async fn until_images_are_copied(&self, give_up: Instant) -> Result<(), ApiError> {
         while let Some(image) = self.work.projects.layers().only_here().pop() {
@@ -371,6 +388,13 @@ impl NodeApi {
             }
         }
     }
+}
+
+fn mirror_stays(why: String) -> ApiError {
+    ApiError::new(ErrorCode::Conflict, why).hint(
+        "`longshore status` says what the project needs; with --force, the fleet loses the copy, and its files stay \
+         on this host",
+    )
 }
 
 fn check_dead(state: PeerState, name: &str) -> Result<(), ApiError> {

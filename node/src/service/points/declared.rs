@@ -281,13 +281,13 @@ impl NodeApi {
         let Some(file) = file.filter(|file| !file.is_empty() || had_settings) else {
             return Ok(Declared::default());
         };
-        self.require_format(FormatLevel::V0_29).await?;
         if file.mirror {
             self.require_format(FormatLevel::V0_30).await.map_err(|error| ApiError {
                 message: format!("x-longshore: cannot mirror {}: {}", session.name, error.message),
                 ..error
             })?;
         }
+        self.require_format(FormatLevel::V0_29).await?;
 
         let declaration = self.declaration_of(file, before).await?;
         let mut notes = notes_on_changes(file, session, &declaration.file_keys);
@@ -378,7 +378,14 @@ impl NodeApi {
         before: &SessionInfo,
     ) -> Result<(), ApiError> {
         let Some(change @ SessionChange::Declare(new)) = &declared.change else { return Ok(()) };
-        self.change_session(&before.session.name, "change", change.clone()).await?;
+        let verb = match before.session.mirror_setting() {
+            None if new.settings.iter().any(|it| matches!(it, BackupSetting::Mirror(Some(_)))) => {
+                "add mirror"
+            }
+            Some(_) if new.settings.contains(&BackupSetting::Mirror(None)) => "remove mirror",
+            _ => "change",
+        };
+        self.change_session(&before.session.name, verb, change.clone()).await?;
         let concerns_guard = new.failover.is_some() || before.session.failover.is_some();
         self.tell_guard(Some(before).filter(|_| concerns_guard)).await;
         Ok(())

@@ -478,6 +478,17 @@ impl<'a> DeployDraft<'a> {
             let checked = api.check_mirror(file, &session, &self.deployment, info, likely_host);
             settings.notes.splice(..0, Box::pin(checked).await?);
         }
+        let services = &self.deployment.services;
+        if services.iter().any(|service| !service.container.named_volumes().is_empty()) {
+            let is_mirrored =
+                file_settings.map_or(session.session.mirror_setting().is_some(), |file| file.mirror);
+            settings.notes.extend(api.note_on_mirrors_of_neighbours(
+                name,
+                services,
+                likely_host,
+                is_mirrored,
+            ));
+        }
         let fresh_volumes =
             Box::pin(api.fresh_volumes_of_deploy(name, known, &self.deployment, &request.folders)).await?;
 

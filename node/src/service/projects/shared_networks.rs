@@ -29,10 +29,8 @@ struct CompanionJobs {
 
 /// The projects with data that share a network and the host with the project `name`.
 fn companions_with_data<'a>(name: &SessionId, all: &'a [Neighbour]) -> Vec<&'a Neighbour> {
-    let Some(own) = all.iter().find(|project| project.name == name.as_str()) else { return Vec::new() };
-    let mut companions = own.companions(all);
-    companions.retain(|other| other.hold == Hold::Data && other.home == own.home);
-    companions
+    let own = all.iter().find(|project| project.name == name.as_str());
+    own.map(|own| own.companions_with_data(all)).unwrap_or_default()
 }
 
 impl NodeApi {
@@ -60,7 +58,14 @@ impl NodeApi {
         let hosts = self.work.projects.hosts();
         let networks = Neighbour::networks_of(services);
         // Without a host and without data, this project follows any neighbour.
-        let own = Neighbour { name: String::new(), networks, hold: Hold::Nothing, home: None, standby: None };
+        let own = Neighbour {
+            name: String::new(),
+            networks,
+            hold: Hold::Nothing,
+            home: None,
+            mirror: None,
+            standby: None,
+        };
         let is_lost = |node| hosts.state(node) == HostState::Lost;
         // `guide` picks the neighbour whose host this project follows.
         let Some(followed) = own.guide(others, is_lost) else { return Ok(None) };
@@ -90,6 +95,41 @@ impl NodeApi {
             _ => format!("leave out --on; `longshore node drain {host}` moves them all"),
         };
         conflict(format!("the project shares a network with {name}, which is on {host}"), hint)
+    }
+
+    /// For a deploy: says if a failover to a mirror would part the project `name` from a project
+    /// with data on its networks.
+    pub(super) fn note_on_mirrors_of_neighbours(
+        &self,
+        name: &SessionId,
+        services: &[model::Service],
+        host: NodeId,
+        is_mirrored: bool,
+    ) -> Option<String> {
+        let networks = Neighbour::networks_of(services);
+        let home = Some(host);
+        let own = Neighbour {
+            name: name.to_string(),
+            networks,
+            hold: Hold::Data,
+            home,
+            mirror: None,
+            standby: None,
+        };
+        let all = self.work.projects.neighbours();
+        let mut unlike = own.companions_with_data(all.all());
+        unlike.retain(|other| other.mirror.is_some() != is_mirrored);
+        if unlike.is_empty() {
+            return None;
+        }
+
+        let others = list_names(&Vec::from_iter(unlike.iter().map(|other| other.name.as_str())));
+        let (mirrored, plain) =
+            if is_mirrored { (name.as_str(), others.as_str()) } else { (others.as_str(), name.as_str()) };
+        Some(format!(
+            "{name} shares a network with {others}, and a failover to the mirror would bring back {mirrored} \
+             without the data of {plain}; give each of them `x-longshore: {{mirror: true}}`"
+        ))
     }
 
     /// One sentence for each project that `own` cannot reach on a network that they share.

@@ -94,8 +94,8 @@ fn removal_and_leaving_are_confirmed_on_a_terminal() {
         assert_eq!(ran.exit, Exit::Failed, "{answer:?}");
         assert_eq!(ask(&["leave"], answer).exit, Exit::Failed);
     }
-    // `leave` asks which data is on the host, and nothing changes.
-    assert_eq!(site.fleet.calls(), ["list_projects"; 4]);
+    // Both ask which data is on the host, and nothing changes.
+    assert_eq!(site.fleet.calls(), ["list_mirrors", "list_projects", "list_mirrors"].repeat(4));
     assert_eq!(ask(&["node", "rm", "gamma"], "Y\n").ok(), "n3 (gamma) was removed\n");
     assert_eq!(ask(&["node", "rm", "beta", "--yes"], "").ok(), "n2 (beta) was removed\n");
     assert_eq!(site.run(&["node", "rm", "alpha"]).ok(), "n1 (alpha) was removed\n");

@@ -47,6 +47,32 @@ fn status_names_each_mirror_and_fails_for_a_lasting_trouble() {
 }
 
 #[test]
+fn removal_of_a_node_first_says_what_becomes_of_its_mirrors() {
+    let mut silent = view(MirrorState::HomeSilent, "alpha does not respond");
+    silent.whole_until_ms = Some(1);
+    let cases = [
+        (mirrored(), "node rm beta", "note: shop loses its mirror on beta, and has none until"),
+        (mirrored(), "node rm gamma", "Remove node gamma"),
+        (mirrored(), "leave", "note: shop runs on alpha; `longshore project move shop` takes it"),
+        (site_with(silent.clone()), "node rm beta", "warning: the mirror on beta may be the only good copy"),
+        (
+            site_with(silent),
+            "node rm alpha --force",
+            "note: shop is on alpha, and its mirror on beta can take",
+        ),
+        (
+            site_with(view(MirrorState::CatchingUp, "")),
+            "leave",
+            "warning: shop is on alpha, and has no mirror",
+        ),
+    ];
+    for (site, line, beginning) in cases {
+        let asked = site.run_with(&Vec::from_iter(line.split(' ')), |it| it.stdin_is_terminal = true, "n\n");
+        assert!(asked.stderr.starts_with(beginning), "{asked:?}");
+    }
+}
+
+#[test]
 fn copy_is_deleted_only_after_a_yes() {
     let doubted = || site_with(view(MirrorState::HomeInDoubt, "the copy on alpha is in doubt"));
     for (site, option) in [(mirrored(), "--renew"), (doubted(), "--trust")] {

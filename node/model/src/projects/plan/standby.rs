@@ -43,8 +43,8 @@ impl<'a> Planner<'a> {
     /// files and build contexts), so that these have a second copy.
     fn services_for_standby(&self) -> Vec<&'a Service> {
         let services = &self.project.services;
-        // `holders` are the hosts with the newest point. Lasting pins are data that a failover
-        // needs.
+        // `holders` are the hosts with the newest point or the mirror. Lasting pins are data that a
+        // failover needs.
         let has_recovery_point = !self.info.holders.is_empty();
         let can_fail_over =
             has_recovery_point || services.iter().all(|service| service.lasting_pins().is_empty());
@@ -73,10 +73,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Projects on one network fail over together, so each takes the standby of their guide if it
-    /// can run there.
+    /// Projects on one network fail over together, so each takes the mirror or else the standby of
+    /// their guide, if it can run there.
     fn standby_of_guide(&self, home: NodeId) -> Option<NodeId> {
-        let node = self.guide()?.standby?;
+        let guide = self.guide()?;
+        let node = guide.mirror.or(guide.standby)?;
         let is_possible = node != home && self.possible_homes().is_ok_and(|able| able.contains(&node));
         is_possible.then_some(node)
     }
@@ -92,7 +93,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The hosts that are equally good as the standby. Of those that could run the project, it
-    /// prefers the ones that store its newest recovery point, and then the ones in another zone.
+    /// prefers the ones with its mirror or its newest point, and then the ones in another zone.
     fn possible_standbys(&self, home: NodeId) -> Vec<NodeId> {
         let mut able = self.possible_homes().unwrap_or_default();
         able.retain(|node| *node != home);

@@ -13,7 +13,7 @@ fn on_edge(mut service: Service) -> Service {
 
 fn neighbour(name: &str, networks: &[&str], hold: Hold, home: u64) -> Neighbour {
     let networks = networks.iter().map(|name| name.to_string()).collect();
-    Neighbour { name: name.into(), networks, hold, home: Some(NodeId(home)), standby: None }
+    Neighbour { name: name.into(), networks, hold, home: Some(NodeId(home)), mirror: None, standby: None }
 }
 
 fn beside(neighbours: Vec<Neighbour>, service: Service) -> Fleet {
@@ -82,6 +82,23 @@ fn projects_with_data_rank_hosts_alike_and_those_of_each_other_first() {
     let last = ranked(&all, 0)[7];
     all[2].home = Some(last);
     assert_eq!(ranked(&all, 0)[0], last);
+}
+
+#[test]
+fn projects_on_one_network_prefer_the_mirror_of_the_first_that_has_one() {
+    for host in (2..=4).map(NodeId) {
+        let mut all = ["blog", "shop", "wiki"].map(|name| neighbour(name, &["edge"], Hold::Data, 1));
+        all[1].mirror = Some(host);
+        all[2].mirror = Some(NodeId(5));
+        for own in &all {
+            let mut hosts = Vec::from_iter((2..=5).map(NodeId));
+            own.rank_hosts(&all, &mut hosts);
+            assert_eq!((own.shared_mirror(&all), hosts[0]), (Some(host), host));
+        }
+
+        let fleet = beside(vec![all[1].clone()], on_edge(service("web", "web:1", 1)));
+        assert_eq!(fleet.info().project.standby.map(|it| it.node), Some(host));
+    }
 }
 
 #[test]

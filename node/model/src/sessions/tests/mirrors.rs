@@ -242,6 +242,24 @@ fn promotion_sets_aside_exactly_what_the_old_home_may_have_written_alone() {
 }
 
 #[test]
+fn undone_promotion_lacks_the_writes_since_the_undo_or_since_the_end_of_its_mirror() {
+    for (is_behind, since_ms) in [(false, 30_000), (true, WHOLE_UNTIL_MS)] {
+        let mut log = Log::mirrored();
+        if is_behind {
+            log.propose(RecordChange::Behind).unwrap();
+        }
+        log.at.time.0 = 20_000;
+        log.fail_over_to_the_mirror(true);
+        log.at.time.0 = 30_000;
+        log.begin(Task::Undo, HOME).unwrap();
+        log.until(None);
+
+        let session = log.info().session;
+        assert_eq!(session.diverged_ms(session.generations.get(3).unwrap()), Some(since_ms));
+    }
+}
+
+#[test]
 fn home_cannot_lift_a_seal_and_an_abandoned_promotion_does() {
     let mut log = Log::mirrored();
     let sealed = log.image().unwrap().record.version;
@@ -301,6 +319,41 @@ fn mirror_is_replaced_unless_it_may_have_the_right_data() {
         assert_eq!(image.next_mirror(&[OTHER], is_given_up, LogTime(0)), of_two_hosts, "{kind:?}");
         assert_eq!(image.next_mirror(&[OTHER, THIRD], is_given_up, LogTime(0)), of_three_hosts, "{kind:?}");
     }
+}
+
+#[test]
+fn nothing_of_a_former_member_stays_on_record_but_the_present_image() {
+    let forget = |log: &mut Log, gone: NodeId| {
+        // An image that goes leaves a discarded copy.
+        for _ in 0..2 {
+            for change in log.info().session.forget_copies_on(|node| node == gone) {
+                log.change(change).unwrap();
+            }
+        }
+    };
+
+    let mut log = Log::mirrored();
+    let fault = Some(CopyFault { kind: CopyFaultKind::Host, why: "why".into() });
+    log.change(SessionChange::Mirror(MirrorChange::Fault { image: FIRST, node: OTHER, fault })).unwrap();
+    log.propose(RecordChange::SetMirror(None)).unwrap();
+    forget(&mut log, OTHER);
+    assert_eq!((log.image().unwrap().faults.len(), log.discarded()), (0, Vec::new()));
+
+    let mut log = Log::mirrored();
+    forget(&mut log, HOME);
+    log.fail_over_to_the_mirror(true);
+    forget(&mut log, HOME);
+    let homes = Vec::from_iter(log.info().session.mirroring.images.iter().map(MirroredImage::home));
+    assert_eq!((homes, log.discarded()), (vec![OTHER], Vec::new()));
+}
+
+#[test]
+fn catalog_entry_goes_to_the_mirror_too() {
+    let entry = crate::partition::CatalogEntry::of_session(
+        Session { points: Vec::new(), ..Log::mirrored().info().session },
+        (0, LogTime(0)),
+    );
+    assert!(entry.nodes().contains(&OTHER));
 }
 
 #[test]
