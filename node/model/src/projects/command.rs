@@ -304,7 +304,8 @@ pub struct ProjectInfo {
     pub project: CowBox<Project>,
     /// The runs of its services, oldest first.
     pub runs: Vec<Kept>,
-    /// The nodes that have its newest recovery point. Since release 0.16.0.
+    /// The nodes that have its newest recovery point, or only the host of its mirror. Since release
+    /// 0.16.0.
     pub holders: Added<Vec<NodeId>, 2>,
     /// The runs of its one-off containers. Since release 0.18.0.
     pub one_offs: Added<Vec<Kept>, 3>,

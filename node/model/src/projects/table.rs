@@ -378,8 +378,13 @@ impl Projects {
         // cannot decode them, nor a record whose `continuity` is set. So such a record shows that
         // no old node is left.
         let can_send_holders = *project.continuity != Continuity::default();
-        let holders: Vec<NodeId> = match session.and_then(|session| session.newest()) {
-            Some(point) if can_send_holders => point.complete().collect(),
+        let mirror = session
+            .filter(|session| !session.mirroring.images.is_empty())
+            .and_then(|session| session.mirror_host(&Vec::from_iter(operations.stateful(&project.name))));
+        let holders: Vec<NodeId> = match (mirror, session.and_then(|session| session.newest())) {
+            // A failover goes to the mirror, so that host must be the standby, and have the images.
+            (Some(mirror), _) => vec![mirror],
+            (None, Some(point)) if can_send_holders => point.complete().collect(),
             _ => Vec::new(),
         };
 

@@ -50,7 +50,23 @@ impl RetainedGeneration {
     }
 }
 
+impl Start {
+    /// Whether a mirror has taken over with every synced write of the generation before.
+    pub fn is_lossless_promotion(&self) -> bool {
+        (self.task == Task::Move || self.task.is_failover()) && self.point_ms == self.unix_ms
+    }
+}
+
 impl Generations {
+    /// Notes that the mirror which was promoted at `switched_ms` had only the writes until
+    /// `whole_until_ms`.
+    pub(super) fn note_lossy_promotion(&mut self, switched_ms: u64, whole_until_ms: u64) {
+        let earlier = self.retained.iter_mut().filter_map(|generation| generation.start.as_mut());
+        for start in earlier.chain(&mut self.start).filter(|start| start.unix_ms == switched_ms) {
+            start.point_ms = whole_until_ms.min(switched_ms.saturating_sub(1));
+        }
+    }
+
     /// The retained generation with this number, even if it has expired: a job may have chosen it
     /// in time.
     pub fn get(&self, number: u32) -> Option<&RetainedGeneration> {
@@ -137,6 +153,11 @@ impl Session {
                 number < present && present_start.is_some_and(|own| own.point_ms >= start.unix_ms);
             if number == present || is_ancestor {
                 break;
+            }
+            // A promoted mirror lacks nothing from before its end, unless an undo has interrupted
+            // its use. Then a later switch than the next one has replaced it.
+            if number == other.number && other.switch + 1 == number && start.is_lossless_promotion() {
+                continue;
             }
             // `other` may be this generation or stem from it. This one was filled from a point, and
             // lacks what was written between that point and its own start.

@@ -116,7 +116,7 @@ pub struct Generation {
 pub struct Start {
     pub task: Task,
     pub unix_ms: u64,
-    /// The time of the point from which the volumes were filled.
+    /// The time of the point from which the volumes were filled, or of a promoted mirror's data.
     pub point_ms: u64,
 }
 
