@@ -66,11 +66,25 @@ impl Fix {
         if let Some(wait_ms) = self.wait_ms {
             course.copy.change_session(SessionChange::Failover(FailoverChange::SetWait { wait_ms })).ok()?;
         }
+        if self.max_loss_ms == Some(NO_LOSS_MS) {
+            ready_mirror(&mut course.copy)?;
+        }
         course.take_point().ok()?;
         course.copy.unix_ms += application.clock_lead_ms();
         let copy = if self.is_warm { warmed(&course)? } else { course.copy };
         Some(Application { copy, ..application.clone() })
     }
+}
+
+/// What the home does for automatic failover: it sets that mode, and confirms its mirror again.
+fn ready_mirror(copy: &mut Rehearsal) -> Option<()> {
+    for change in [RecordChange::SetMode(Mode::Automatic), RecordChange::InSync] {
+        let image = copy.session()?.whole_image(&copy.stateful())?;
+        let proposal = Proposal { version: image.record.version, change };
+        let propose = MirrorChange::Propose { image: image.id(), proposal };
+        copy.change_session(SessionChange::Mirror(propose)).ok()?;
+    }
+    Some(())
 }
 
 fn warmed(course: &Course<'_>) -> Option<Rehearsal> {
@@ -123,6 +137,10 @@ impl Outcome<'_> {
             fleet.can_fail_over && !fleet.unguarded.contains(&home) && kind != WhatIfEvent::Drain;
         let failover = Fix { max_loss_ms: Some(max_loss_ms), ..points };
         let mut all = vec![points];
+        let is_manual = application.copy.session().is_some_and(|it| it.failover.is_none());
+        if may_fail_over && is_manual && self.course.surviving_mirror().is_some() {
+            all.extend([Fix::default(), points].map(|fix| Fix { max_loss_ms: Some(NO_LOSS_MS), ..fix }));
+        }
         all.extend((may_fail_over && max_loss_ms > wanted.every_ms).then_some(failover));
         if limits.max_down_ms.is_some() {
             all.push(Fix { is_warm: true, ..points });
