@@ -126,6 +126,12 @@ fn damaged_points(examined: &Examined<'_>, session: &Session) -> Option<Finding>
     })
 }
 
+/// Whether a user has chosen a mirror in place of backups, and the mirror has all data.
+fn relies_on_its_mirror(examined: &Examined<'_>, session: &Session) -> bool {
+    let is_in_sync = session.whole_image(examined.runs).is_some_and(|image| image.mirror_in_sync().is_some());
+    session.has_declined_backups() && is_in_sync
+}
+
 fn unsaved_volume(examined: &Examined<'_>, session: &Session) -> Option<Finding> {
     let volume = session.uncovered(session.newest()?, examined.runs)?;
     let what = format!("no recovery point has the volume {volume} yet");
@@ -211,6 +217,9 @@ impl Points {
 
         let mut finding = match examined.session {
             Some(session) if session.policy.is_some() => self.flaw_of_points(examined, session)?,
+            Some(session) if relies_on_its_mirror(examined, session) => {
+                self.hindered_failover(examined, session)?
+            }
             _ => self.missing_schedule(examined)?,
         };
         // Without a quorum, the session's group would refuse the usual remedy.
@@ -436,7 +445,9 @@ impl Points {
             (None, _) if !self.leases.could_fail_over(&session.name, home) => {
                 format!("the other hosts have no majority without {}", self.name(home))
             }
-            (_, Err(_)) if auto.allows_no_loss() => "its mirror's host cannot take over yet".to_owned(),
+            (_, Err(_)) if auto.allows_no_loss() => {
+                "its mirror's host cannot run it, or a host has only just returned".to_owned()
+            }
             (_, Err(Stays::NoPoint)) => "its present data has no recovery point yet".to_owned(),
             (_, Err(Stays::LosesMoreThan(ms))) => format!("more than {} would be lost", in_words(ms)),
             (_, Err(Stays::TooOften)) => {

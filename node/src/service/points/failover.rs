@@ -1,7 +1,9 @@
 //! `--failover auto`: checks the settings, and lets an operator hasten a failover that has begun.
 
+use std::time::Duration;
+
 use longshore_api::types::*;
-use longshore_core::FormatLevel;
+use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::access::Permission;
 use longshore_model::control::{Command, LeaseCommand};
 use longshore_model::operations::SessionId;
@@ -9,11 +11,16 @@ use longshore_model::sessions::{
     DataJob, FailoverChange, NO_LOSS_MS, Session, SessionChange, SessionInfo, Step, Task, Wait, is_idle_epoch,
 };
 
+use crate::points::Duty;
 use crate::service::keys::router_error;
 use crate::service::{NodeApi, group_error};
 
 /// A shorter wait does not outlast a reboot.
 const ADVISED_WAIT_MIN_MS: u64 = 60_000;
+/// How long a request waits for a mirror to become ready. One whose host cannot run the project
+/// never does.
+const ARMED_WITHIN: Duration = Duration::from_secs(5);
+const ARMED_POLL: Duration = Duration::from_millis(100);
 
 /// The new limit of the loss, if the edit changes it. `Some(None)`: manual failover.
 pub(super) fn failover_change(
@@ -129,6 +136,27 @@ impl NodeApi {
         let Some((info, home)) = info.and_then(|info| Some((info, info.home().ok()??))) else { return };
         if let Err(failure) = self.work.points.cover_at(home, Some(info.session.name.clone())).await {
             tracing::debug!(session = %info.session.name, %failure, "cannot tell the guard of a session");
+        }
+
+        let session = &info.session;
+        let is_in_sync = session.whole_image(&Vec::from_iter(&info.runs)).is_some_and(|it| it.record.in_sync);
+        let could_fail_over = self.work.points.leases().could_fail_over(&session.name, home);
+        if session.failover.is_none() && is_in_sync && could_fail_over {
+            let armed = Box::pin(self.arm_mirror(&session.name, home));
+            let _ = Runtime::timeout(ARMED_WITHIN, armed).await;
+        }
+    }
+
+    /// Has the home give its image the automatic mode, and waits until the mirror could take over.
+    /// Otherwise the reply would say that it cannot, until the leader's next rare reminder.
+    async fn arm_mirror(&self, name: &SessionId, home: NodeId) {
+        self.work.points.remind(home, name, Duty::Mirror);
+        while let Ok(Some(SessionInfo { session, runs, .. })) = self.session(name, false).await {
+            let has_mirror = session.lossless_mirror(&Vec::from_iter(&runs)).is_some();
+            if session.failover.is_none() || (has_mirror && session.epoch_at(home).is_some()) {
+                return;
+            }
+            Runtime::sleep(ARMED_POLL).await;
         }
     }
 

@@ -4,14 +4,14 @@ use longshore_api::types::*;
 use longshore_core::GroupId;
 use longshore_model::access::Permission;
 use longshore_model::operations::SessionId;
-use longshore_model::sessions::SessionInfo;
+use longshore_model::sessions::{MirroredImage, SessionInfo};
 
 use super::views::job_name;
 use crate::points::{self, MirrorFacts};
 use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 
-/// A shorter time without a mirror is no problem: its host may only reboot.
+/// A shorter time without a mirror is no problem, if its host responds: a catch-up may be at work.
 const UNMIRRORED_MAX_MS: u64 = 3 * 60_000;
 
 fn conversions(SessionInfo { session, .. }: &SessionInfo) -> Vec<String> {
@@ -41,6 +41,8 @@ impl NodeApi {
         let facts = points.mirror_facts(&info.session, &Vec::from_iter(&info.runs), info.now);
         let mut view = points.live_mirror(facts).await;
         view.conversions = conversions(&info);
+        let spare = info.session.mirroring.images.iter().filter(|image| *image.is_spare);
+        view.spare_volumes = spare.flat_map(|image| image.volumes.keys().cloned()).collect();
         Ok(view)
     }
 
@@ -84,6 +86,9 @@ impl NodeApi {
         let has_failed = facts.failure.is_some();
         let image = facts.image.as_ref();
         let has_fault = image.is_some_and(|it| it.mirror().is_some_and(|node| it.fault_of(node).is_some()));
+        // It then shares a notification with the absence of that host.
+        let is_away =
+            image.and_then(MirroredImage::mirror).is_some_and(|node| !self.work.points.responds(node));
         let is_old = facts.unchanged_ms > UNMIRRORED_MAX_MS;
         let is_behind = image.is_none_or(|image| !image.record.in_sync);
 
@@ -93,7 +98,7 @@ impl NodeApi {
             MirrorState::HomeSilent => return None,
             MirrorState::HomeInDoubt => format!("{} cannot use its copy of {name}", view.home?),
             _ if has_failed => format!("the data of {name} could not be converted for its `mirror` setting"),
-            MirrorState::NotMirrored if has_fault || (is_old && is_behind) => {
+            MirrorState::NotMirrored if has_fault || is_away || (is_old && is_behind) => {
                 format!("{name} is {}", view.summary)
             }
             MirrorState::Waiting if has_data && is_old && is_behind => {

@@ -523,6 +523,8 @@ pub struct MirrorView {
     pub cannot_grow: Option<String>,
     /// The ids of the session's jobs that are conversions. Their `kind` is `move`.
     pub conversions: Vec<String>,
+    /// The retained volumes that go before their time, since a mirror has taken over all their data.
+    pub spare_volumes: Vec<String>,
 }
 
 /// What an operator can do to a mirror.

@@ -221,14 +221,31 @@ fn job(job: &JobView, mirror: &MirrorView) -> String {
     format!("{} {}: {state}", job.id, job_kind(job, mirror))
 }
 
+/// A line for each retained volume, and one about the end of a spare image.
+fn retained(view: &SessionView, mirror: &MirrorView) -> Vec<String> {
+    let is_spare = |old: &&RetainedVolume| old.expires_in_ms > 0 && mirror.spare_volumes.contains(&old.name);
+    let line = |old: &RetainedVolume| {
+        let limit = if is_spare(&old) { "at most " } else { "" };
+        format!("{} on {}, for {limit}{}", old.name, old.node, span(old.expires_in_ms))
+    };
+    let mut lines = Vec::from_iter(view.retained.iter().map(line));
+    if let Some(RetainedVolume { node, .. }) = view.retained.iter().find(is_spare) {
+        let name = &view.name;
+        let successor = match view.schedule {
+            Some(_) => format!("{name} has a later backup, as from `longshore point create {name}`"),
+            None => "the new mirror is in sync".to_owned(),
+        };
+        lines.push(format!("the old image goes once {node} responds and {successor}"));
+    }
+    lines
+}
+
 /// `wait`: before its automatic failover, in words.
 pub(super) fn session(noun: &str, view: &SessionView, wait: &str, mirror: &MirrorView) -> String {
     let lines = |lines: Vec<String>| lines.join("\n");
     let volume = |(given, name): (&String, &String)| {
         if given == name { given.clone() } else { format!("{given} (as {name})") }
     };
-    let retained =
-        |old: &RetainedVolume| format!("{} on {}, for {}", old.name, old.node, span(old.expires_in_ms));
     let newest =
         |point: &PointView| format!(", the newest {} on {}", output::ago(point.age_ms), holders(point));
     let mirror_state = if mirror.state == MirrorState::Off {
@@ -257,7 +274,7 @@ pub(super) fn session(noun: &str, view: &SessionView, wait: &str, mirror: &Mirro
         ("wait", wait.to_owned()),
         ("standby", view.backup.warm.as_ref().map(warm).unwrap_or_default()),
         ("points", format!("{}{}", view.points, view.newest.as_ref().map(newest).unwrap_or_default())),
-        ("retained", lines(view.retained.iter().map(retained).collect())),
+        ("retained", lines(retained(view, mirror))),
         ("labels", lines(view.labels.iter().map(|(name, value)| format!("{name}={value}")).collect())),
         ("quota", view.quota_bytes.map(bytes).unwrap_or_default()),
         ("ttl", view.ttl_ms.map(span).unwrap_or_default()),
@@ -270,6 +287,27 @@ pub(super) fn session(noun: &str, view: &SessionView, wait: &str, mirror: &Mirro
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn spare_image_is_said_to_go_early() {
+        let volume =
+            |name: &str| RetainedVolume { node: "ash".into(), name: name.into(), expires_in_ms: 9_000 };
+        let mut view =
+            SessionView { retained: vec![volume("db.g1"), volume("db.g2")], ..SessionView::default() };
+        let mut mirror = MirrorView::default();
+        mirror.spare_volumes = vec!["db.g2".to_owned()];
+        let end = "the old image goes once ash responds and the new mirror is in sync";
+        let time = span(9_000);
+        let lines = [
+            format!("db.g1 on ash, for {time}"),
+            format!("db.g2 on ash, for at most {time}"),
+            end.to_owned(),
+        ];
+        assert_eq!(retained(&view, &mirror), lines);
+
+        view.retained.pop();
+        assert_eq!(retained(&view, &mirror), lines[..1]);
+    }
 
     #[test]
     fn step_says_what_it_copies_how_fast_and_for_how_long() {
