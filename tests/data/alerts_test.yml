@@ -235,3 +235,90 @@ tests:
             exp_annotations:
               summary: "The load of run web is unknown, so it does not scale down"
               description: "`longshore scale explain web` says what is missing."
+
+  - name: a project without its mirror, one that has failed over, and one that would not
+    interval: 1m
+    input_series:
+      - series: 'longshore_mirror_wanted{instance="ash", project="shop"}'
+        values: '1x23'
+      - series: 'longshore_mirror_in_sync{instance="ash", project="shop"}'
+        values: '1x2 0x20'
+      - series: 'longshore_mirror_failover_wanted{instance="ash", project="shop"}'
+        values: '1x23'
+      - series: 'longshore_mirror_failover_ready{instance="ash", project="shop"}'
+        values: '1x2 0x20'
+      - series: 'longshore_mirror_wanted{instance="ash", project="moved"}'
+        values: '1x23'
+      - series: 'longshore_mirror_in_sync{instance="ash", project="moved"}'
+        values: '1x2 0x3 1x16'
+      - series: 'longshore_mirror_failover_wanted{instance="ash", project="moved"}'
+        values: '1x23'
+      - series: 'longshore_mirror_failover_ready{instance="ash", project="moved"}'
+        values: '1x2 0x4 1x15'
+      - series: 'longshore_mirror_wanted{instance="ash", project="wiki"}'
+        values: '1x23'
+      - series: 'longshore_mirror_in_sync{instance="ash", project="wiki"}'
+        values: '1x23'
+      - series: 'longshore_mirror_failover_wanted{instance="ash", project="wiki"}'
+        values: '1x23'
+      - series: 'longshore_mirror_failover_ready{instance="ash", project="wiki"}'
+        values: '1x2 0x20'
+      - series: 'longshore_mirror_wanted{instance="ash", project="manual"}'
+        values: '1x23'
+      - series: 'longshore_mirror_in_sync{instance="ash", project="manual"}'
+        values: '1x23'
+      - series: 'longshore_mirror_failover_wanted{instance="ash", project="manual"}'
+        values: '0x23'
+      - series: 'longshore_mirror_failover_ready{instance="ash", project="manual"}'
+        values: '0x23'
+    alert_rule_test:
+      - { eval_time: 12m, alertname: LongshoreNotMirrored, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: LongshoreNotMirrored
+        exp_alerts:
+          - exp_labels: { severity: warning, project: shop }
+            exp_annotations:
+              summary: "Project shop is not mirrored, so the death of its host would lose writes"
+              description: "`longshore status` says why."
+      - eval_time: 15m
+        alertname: LongshoreMirrorCannotTakeOver
+        exp_alerts:
+          - exp_labels: { severity: warning, project: wiki }
+            exp_annotations:
+              summary: "Project wiki is mirrored, but would not fail over by itself"
+              description: "`longshore status` says why."
+
+  - name: an image that cannot grow, and one whose host soon gets room
+    interval: 1m
+    input_series:
+      - series: 'longshore_mirror_image_cannot_grow{instance="ash", project="shop"}'
+        values: '0x2 1x10'
+      - series: 'longshore_mirror_image_cannot_grow{instance="ash", project="wiki"}'
+        values: '0x2 1x2 0x8'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: LongshoreImageCannotGrow
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: ash, project: shop }
+            exp_annotations:
+              summary: "The mirrored image of shop on ash is filling up, and cannot grow"
+              description: "`longshore status` says why."
+
+  - name: one dead host with four projects, and then more and more failovers
+    interval: 1m
+    input_series:
+      - series: 'longshore_mirror_wanted{instance="ash", project="_other"}'
+        values: '4x40'
+      - series: 'longshore_mirror_failovers_total{instance="ash", trigger="automatic"}'
+        values: '0x4 4x14 8x4 12x15'
+      - series: 'longshore_mirror_failovers_total{instance="ash", trigger="command"}'
+        values: '0x4 20x35'
+    alert_rule_test:
+      - { eval_time: 22m, alertname: LongshoreFailoversRepeat, exp_alerts: [] }
+      - eval_time: 30m
+        alertname: LongshoreFailoversRepeat
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "Mirrored projects fail over again and again"
+              description: "`longshore events` names the hosts. If they are only silent for a while, raise `failover.wait`."

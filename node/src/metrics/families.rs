@@ -56,6 +56,14 @@ families! {
     CONTAINER_CPU Counter false "longshore_container_cpu_seconds" "Processor time of a container on this node";
     CONTAINER_MEMORY Gauge false "longshore_container_memory_bytes" "Memory of a container on this node, without free file cache";
     DROPPED_SERIES Counter false "longshore_dropped_series" "Values that this node left out because too many containers have them";
+    MIRROR_WANTED Gauge true "longshore_mirror_wanted" "1 if a project with data asks for a mirror; told by the leader of its group, so use max by (project)";
+    MIRROR_IN_SYNC Gauge true "longshore_mirror_in_sync" "1 if its mirror has every synced write, and both hosts respond; told by the leader of its group";
+    MIRROR_FAILOVER_WANTED Gauge true "longshore_mirror_failover_wanted" "1 if it has automatic failover, in a fleet that is large enough; told by the leader of its group";
+    MIRROR_FAILOVER_READY Gauge true "longshore_mirror_failover_ready" "1 if its mirror would take over by itself; told by the leader of its group";
+    MIRROR_CATCH_UP Gauge false "longshore_mirror_catch_up_ratio" "How far the mirror of a project on this node has caught up";
+    MIRROR_IMAGES Gauge false "longshore_mirror_image_bytes" "Disk space of a project's images on this node, with those of retained generations";
+    MIRROR_CANNOT_GROW Gauge true "longshore_mirror_image_cannot_grow" "1 if a project's image on this node is filling up, and cannot grow";
+    MIRROR_FAILOVERS Counter true "longshore_mirror_failovers" "Completed failovers to a mirror on this node, by what began them";
     GROUPS Gauge true "longshore_groups" "Replicas of Raft groups on this node";
     GROUPS_WITHOUT_LEADER Gauge true "longshore_groups_without_leader" "Replicas on this node that know no leader";
     GROUPS_RESTING Gauge true "longshore_groups_resting" "Replicas on this node that send nothing, because nothing changes";

@@ -18,11 +18,12 @@ use parking_lot::Mutex;
 
 use super::encode::{Labels, Series, Value};
 use super::families::{self as f, Family};
-use super::{runs, usage};
+use super::{mirrors, runs, usage};
 use crate::containers::operations::{Pool, Pools};
 use crate::core::Core;
 use crate::fleet::ring::Replicas;
 use crate::host::usage::Tally;
+use crate::points::Points;
 use crate::ports::{HostProbe, ProcessUsage};
 use crate::scaling::Scaler;
 use crate::telemetry::counters::{EngineCall, KeyOutcome, KeyVerb, Outcome, Reason};
@@ -42,6 +43,7 @@ pub(crate) struct Sources {
     pub(crate) usage: (Arc<Mutex<Tally>>, ContainerMetrics),
     pub(crate) scaler: Arc<Scaler>,
     pub(crate) projects: Arc<crate::projects::Projects>,
+    pub(crate) points: Arc<Points>,
     pub(crate) pools: Arc<Pools>,
     /// The limit of open requests of the API.
     pub(crate) requests_max: usize,
@@ -100,6 +102,7 @@ impl Sources {
         let (disk, host) = (Arc::clone(&self.disk), Arc::clone(&self.host));
         let measured = Runtime::blocking(move || (disk.space().ok(), host.process())).await;
         let (space, process) = measured.unwrap_or_default();
+        let mirrors = self.mirrors().await;
         let (consensus, usage) = (self.consensus(), usage::gather(&self.usage.0.lock(), self.usage.1));
         let parts = [
             self.identity(),
@@ -109,6 +112,7 @@ impl Sources {
             vec![runs::blindness(self.scaler.blindness())],
             super::http::gather(&self.core, self.projects.hosting()),
             usage,
+            mirrors,
             self.groups(),
             consensus,
             self.surroundings(space),
@@ -177,6 +181,19 @@ impl Sources {
             Series { family: &f::PARTS, values: Pool::NAMES.iter().zip(&parts).flat_map(of_pool).collect() },
             single(&f::SESSIONS, sessions.len() as f64),
         ]
+    }
+
+    async fn mirrors(&self) -> Vec<Series> {
+        let led = Vec::from_iter(self.replicas.led().into_iter().map(|(group, _)| group));
+        let mut all = Box::pin(mirrors::gather(&self.points, &led)).await;
+
+        let counters = &self.core.counters;
+        let failovers = [
+            ("automatic", counters.automatic_promotions.get() as f64),
+            ("command", counters.ordered_promotions.get() as f64),
+        ];
+        all.push(by_label(&f::MIRROR_FAILOVERS, "trigger", &failovers));
+        all
     }
 
     fn utilisation(&self) -> Series {

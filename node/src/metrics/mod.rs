@@ -14,6 +14,7 @@ mod encode;
 mod families;
 mod gather;
 mod http;
+mod mirrors;
 mod runs;
 mod usage;
 

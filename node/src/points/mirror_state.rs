@@ -150,6 +150,17 @@ fn share(part: u64, whole: u64, scale: u8) -> u8 {
     (u128::from(part.min(whole)) * u128::from(scale) / u128::from(whole.max(1))) as u8
 }
 
+/// How far the mirror of this home is. The comparison is the first half of a catch-up, and the
+/// transfer is the second.
+pub(super) fn caught_up_percent(home: &CopyView) -> u8 {
+    match home.progress {
+        CopyProgress::Alone | CopyProgress::Following => 0,
+        CopyProgress::Comparing { done_bytes } => share(done_bytes, home.size_bytes, 50),
+        CopyProgress::CatchingUp { missing_bytes } => 99 - share(missing_bytes, home.size_bytes, 49),
+        CopyProgress::Mirrored => 100,
+    }
+}
+
 impl Situation {
     pub(super) fn view(&self) -> MirrorView {
         let Verdict { state, headline, why, hint, percent, is_pending } = self.verdict();
@@ -290,24 +301,21 @@ impl Situation {
             Answer::Copy(copy) if copy.is_served => copy,
             _ => return self.unconnected(format!("the mirror's process on {} does not answer", home.name)),
         };
-        let catching_up = |percent: u8, why: String| Verdict {
+        let percent = caught_up_percent(copy).min(99);
+        let catching_up = |why: String| Verdict {
             percent: Some(percent),
             ..Verdict::new(MirrorState::CatchingUp, format!("catching up, {percent} %")).why(why).pending()
         };
         let doubt = mirror.copy().and_then(|copy| copy.doubt.as_ref());
-        // The comparison is the first half of a catch-up, and the transfer is the second.
         match (copy.progress, &copy.trouble, doubt) {
-            (CopyProgress::Comparing { done_bytes }, ..) => {
-                catching_up(share(done_bytes, copy.size_bytes, 50), format!("comparing with {name}"))
+            (CopyProgress::Comparing { .. }, ..) => catching_up(format!("comparing with {name}")),
+            (CopyProgress::CatchingUp { missing_bytes }, ..) => {
+                catching_up(format!("{name} lacks {}", bytes(missing_bytes)))
             }
-            (CopyProgress::CatchingUp { missing_bytes }, ..) => catching_up(
-                99 - share(missing_bytes, copy.size_bytes, 49),
-                format!("{name} lacks {}", bytes(missing_bytes)),
-            ),
             (_, _, Some(doubt)) => self.unconnected(format!("the copy on {name} is in doubt: {doubt}")),
             (_, Some(trouble), _) => self.unconnected(format!("{trouble} ({name})")),
             (CopyProgress::Mirrored, ..) if self.is_in_sync() => mirrored,
-            (CopyProgress::Mirrored, ..) => catching_up(99, format!("recording that {name} is in sync")),
+            (CopyProgress::Mirrored, ..) => catching_up(format!("recording that {name} is in sync")),
             (CopyProgress::Alone | CopyProgress::Following, ..) => {
                 self.unconnected(format!("{} is connecting to {name}", home.name))
             }

@@ -151,6 +151,8 @@ impl Attempt {
             let Failure { text: error, may_pass } = failure.at(&own_name);
             // The log refuses this report only if the job has gone on.
             let _ = self.send_final_report(Report::Failed { error, may_pass }).await?;
+        } else if job.step == Step::Verify {
+            points.count_failover(job);
         }
 
         // A switch changes the roles of the session's mirrored images.

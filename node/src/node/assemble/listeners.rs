@@ -119,7 +119,7 @@ impl Base<'_> {
 
     pub(super) fn serve_metrics(
         &self,
-        Work { usage, scaler, pools, projects, .. }: Work,
+        Work { usage, scaler, pools, projects, points, .. }: Work,
         service: &Arc<NodeApi>,
     ) {
         self.intake.metrics.serve(Sources {
@@ -131,6 +131,7 @@ impl Base<'_> {
             host: self.host.clone(),
             usage: (usage, self.options.metrics.containers),
             projects,
+            points,
             scaler,
             pools,
             requests_max: self.options.api_limits.requests_max,

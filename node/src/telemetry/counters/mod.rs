@@ -32,6 +32,9 @@ pub(crate) struct Counters {
     pub(crate) probes: Histogram,
     /// Requests for keys and the overhead of operations, without those of validations.
     pub(crate) other_work: FineHistogram,
+    /// Completed failovers to a mirror on this node: the fleet's own, and those of operators.
+    pub(crate) automatic_promotions: Counter,
+    pub(crate) ordered_promotions: Counter,
     /// Each open request of the API holds a clone.
     pub(crate) open_requests: Arc<()>,
 }
@@ -48,6 +51,8 @@ impl Default for Counters {
             key_durations: Default::default(),
             probes: Histogram::default(),
             other_work: FineHistogram::default(),
+            automatic_promotions: Counter::default(),
+            ordered_promotions: Counter::default(),
             open_requests: Arc::default(),
         }
     }

@@ -77,6 +77,35 @@ groups:
         annotations:
           summary: "The load of run {{ $labels.run }} is unknown, so it does not scale down"
           description: "`longshore scale explain {{ $labels.run }}` says what is missing."
+      - alert: LongshoreNotMirrored
+        expr: max by (project) (longshore_mirror_in_sync) < max by (project) (longshore_mirror_wanted)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Project {{ $labels.project }} is not mirrored, so the death of its host would lose writes"
+          description: "`longshore status` says why."
+      - alert: LongshoreMirrorCannotTakeOver
+        expr: >-
+          max by (project) (longshore_mirror_failover_ready) < max by (project) (longshore_mirror_failover_wanted)
+          and max by (project) (longshore_mirror_in_sync) == max by (project) (longshore_mirror_wanted)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Project {{ $labels.project }} is mirrored, but would not fail over by itself"
+          description: "`longshore status` says why."
+      - alert: LongshoreImageCannotGrow
+        expr: longshore_mirror_image_cannot_grow > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The mirrored image of {{ $labels.project }} on {{ $labels.instance }} is filling up, and cannot grow"
+          description: "`longshore status` says why."
+      - alert: LongshoreFailoversRepeat
+        expr: sum(increase(longshore_mirror_failovers_total{trigger="automatic"}[1h])) > 2.5 * sum(max by (project) (longshore_mirror_wanted))
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirrored projects fail over again and again"
+          description: "`longshore events` names the hosts. If they are only silent for a while, raise `failover.wait`."
       - alert: LongshoreSeriesDropped
         expr: sum by (instance) (increase(longshore_dropped_series_total[5m])) > 0
         for: 10m
