@@ -135,6 +135,7 @@ impl NotificationApi for NodeApi {
         problems.retain(|problem| problem.nodes == [self.core.me]);
         problems.extend(self.project_failures(self.replicas.led()));
         problems.extend(self.short_services(self.replicas.led()));
+        problems.extend(self.failover_news(&self.replicas.led()));
         self.with_mutes(problems)
     }
 

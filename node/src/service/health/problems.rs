@@ -90,7 +90,8 @@ codes! {
     BackupIncomplete "backup-incomplete" Work Warning "A recovery point, or a copy outside the fleet, lacks a part.";
     OneCopy "one-copy" Work Warning "No other host and no target has a copy of some data.";
     BackupsOff "backups-off" Work Warning "The same, since a user has turned the backups off. It costs no points.";
-    NotMirrored "not-mirrored" Work Warning "A project has been without its mirror for minutes, or one of its copies has a fault.";
+    NotMirrored "not-mirrored" Work Warning "A project has been without its mirror for minutes, or one of its copies has a fault or a silent host.";
+    FailedOver "failed-over" Work Warning "A mirrored project has failed over by itself. Only notifications and events have it.";
 }
 
 impl Code {
@@ -132,7 +133,13 @@ impl Code {
                 | Self::StandbyCold
                 | Self::BackupIncomplete
                 | Self::NotMirrored
+                | Self::FailedOver
         )
+    }
+
+    /// Whether it is something that has happened, and so has no end.
+    pub(crate) fn is_event(self) -> bool {
+        self == Self::FailedOver
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {

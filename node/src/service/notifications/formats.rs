@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use crate::ports::{Mail, MailAccount, WebRequest};
+use crate::service::health::problems::Code;
 
 /// ntfy makes an attachment of a message with more than 4,096 bytes, and Telegram refuses it.
 const TEXT_BYTES_MAX: usize = 3_800;
@@ -24,10 +25,10 @@ pub(super) enum Outgoing {
 
 /// One for each problem.
 fn lines(message: &Notification) -> String {
-    let begun = message
-        .begun
-        .iter()
-        .map(|it| format!("Problem: {}; {}", it.what, it.remedy).trim_end_matches("; ").to_owned());
+    let begun = message.begun.iter().map(|it| {
+        let kind = if Code::named(&it.topic.code).is_some_and(Code::is_event) { "Event" } else { "Problem" };
+        format!("{kind}: {}; {}", it.what, it.remedy).trim_end_matches("; ").to_owned()
+    });
     let ended = message.ended.iter().map(|it| format!("Over: {}", it.what));
     let more = (message.more > 0).then(|| format!("And {} more; see `longshore health`.", message.more));
     let all = Vec::from_iter(begun.chain(ended).chain(more).map(|line| line.replace(char::is_control, " ")));

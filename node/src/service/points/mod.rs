@@ -11,6 +11,7 @@ mod mirrors;
 pub(super) mod sessions;
 mod set_aside;
 mod settings;
+mod takeovers;
 pub(super) mod views;
 
 use bytes::Bytes;

@@ -12,6 +12,7 @@ use longshore_model::control::{
 use longshore_outgoing::retries::Backoff;
 
 use super::Notifier;
+use super::digest::is_event;
 use crate::service::background::{leads_the_fleet, node_name};
 use crate::service::health::problems::Code;
 use crate::service::notifications::{Undelivered, call_receiver};
@@ -132,9 +133,10 @@ impl Notifier {
         }
         // `settled` is the number of the last message that the receiver has got, or that was given
         // up.
-        let (posted, message) = self.core.group.with_state(|state| {
+        let (posted, mut message) = self.core.group.with_state(|state| {
             state.notifications.outbox.iter().find(|(_, message)| message.number > receiver.settled).cloned()
         })?;
+        message.ended.retain(|notice| !is_event(&notice.topic));
         let age = Duration::from_millis(self.core.group.log_time().0.saturating_sub(posted.0));
         Some(DueMessage { message, age })
     }

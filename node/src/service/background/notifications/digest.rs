@@ -42,7 +42,21 @@ fn is_failure(topic: &Topic) -> bool {
             Code::ServiceRestarts,
             Code::NotifyFails,
             Code::WritesSetAside,
+            Code::FailedOver,
         ],
+    )
+}
+
+/// Whether it has only happened. No receiver hears of its end.
+pub(super) fn is_event(topic: &Topic) -> bool {
+    Code::named(&topic.code).is_some_and(Code::is_event)
+}
+
+/// Whether a dead host causes such a problem, for as long as it is away.
+fn follows_from_a_dead_host(topic: &Topic) -> bool {
+    has_code(
+        topic,
+        &[Code::NodesAway, Code::VolumeAway, Code::NotProtected, Code::NotMirrored, Code::ServicesShort],
     )
 }
 
@@ -98,27 +112,37 @@ impl Digest {
         // them. Until then only failures begin. A failed recovery point also waits while a host is
         // newly away, since that is its likely cause.
         let has_lasting_problem = begun.iter().any(|it| age(it) >= LASTING_MS && !is_failure(&it.topic));
-        if !has_lasting_problem {
+        let has_failover = begun.iter().any(|it| has_code(&it.topic, &[Code::FailedOver]));
+        if has_failover && !has_lasting_problem {
+            // The dead host would be another message a minute later.
+            begun.retain(|it| is_failure(&it.topic) || follows_from_a_dead_host(&it.topic));
+        } else if !has_lasting_problem {
             let is_host_away = begun.iter().any(|it| has_code(&it.topic, &[Code::NodesAway]));
             begun.retain(|it| {
                 is_failure(&it.topic) && !(is_host_away && has_code(&it.topic, &[Code::PointFailed]))
             });
         }
 
+        let ended = self.ends(announced, !begun.is_empty(), now_ms);
+        (begun, ended)
+    }
+
+    /// Ends wait for each other to share a message. They are due if a message goes out anyway, if
+    /// all announced problems are over, or if one has waited long enough. An event only leaves the
+    /// record with such a message, and never causes one.
+    fn ends(&self, announced: &Present, has_beginnings: bool, now_ms: u64) -> Vec<Notice> {
         let absent_for = |ms: u64| {
             self.absent_since.iter().filter(move |(_, since)| now_ms - **since >= ms).map(|(topic, _)| topic)
         };
-        // Ends wait for each other to share a message. They are due if a message goes out anyway,
-        // if all announced problems are over, or if one has waited long enough.
-        let are_ends_due = !begun.is_empty()
-            || absent_for(OVER_MS).count() == announced.len()
-            || absent_for(OVER_MS_MAX).next().is_some();
-        let ended: Vec<Notice> = absent_for(OVER_MS)
-            .filter(|_| are_ends_due)
-            .take(CHANGES_MAX)
-            .map(|topic| announced[topic].clone())
-            .collect();
-        (begun, ended)
+        let (events, over): (Vec<&Topic>, Vec<&Topic>) =
+            absent_for(OVER_MS).partition(|topic| is_event(topic));
+        let problems = announced.keys().filter(|topic| !is_event(topic)).count();
+        let are_all_over = problems > 0 && over.len() == problems;
+        let has_waited = absent_for(OVER_MS_MAX).any(|topic| !is_event(topic));
+        if !(has_beginnings || are_all_over || has_waited) {
+            return Vec::new();
+        }
+        over.into_iter().chain(events).take(CHANGES_MAX).map(|topic| announced[topic].clone()).collect()
     }
 }
 
@@ -158,6 +182,14 @@ mod tests {
         assert_eq!(messages(&crash_loop), ["10 +1 -0", "520 +0 -1"]);
         let failed_point = [(Code::PointFailed, "a", 0, 400), (Code::NotProtected, "a", 100, 400)];
         assert_eq!(messages(&failed_point), ["0 +1 -0", "420 +0 -1"]);
+    }
+
+    #[test]
+    fn failover_is_told_at_once_with_its_dead_host_and_has_no_end_of_its_own() {
+        let failover = (Code::FailedOver, "a/3", 20, 620);
+        let power_cut = [(Code::NodesAway, "", 10, 300), (Code::ImageAtRisk, "", 10, 40), failover];
+        assert_eq!(messages(&power_cut), ["20 +2 -0", "320 +0 -1"]);
+        assert_eq!(messages(&[failover, (Code::FailedOver, "a/4", 700, 1_000)]), ["20 +1 -0", "700 +1 -1"]);
     }
 
     #[test]

@@ -39,6 +39,8 @@ struct Seen {
     is_settled: bool,
     /// One message for each loss of writes that is not accepted yet.
     losses: BTreeSet<String>,
+    /// The message about each recent failover of a mirrored project, by its subjects.
+    failovers: BTreeMap<Vec<String>, String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -86,6 +88,9 @@ fn changes(before: &Seen, now: &Seen, me: &str) -> Vec<String> {
             news.push(format!("{name} {how}"));
         }
     }
+    let new_failovers =
+        now.failovers.iter().filter(|(subjects, _)| !before.failovers.contains_key(*subjects));
+    news.extend(new_failovers.map(|(_, what)| what.clone()));
     news.extend(now.losses.difference(&before.losses).cloned());
     if now.leads_control && !before.leads_control {
         news.push(format!("{me} leads the control group"));
@@ -231,7 +236,9 @@ impl NodeApi {
 
     fn see(&self) -> Seen {
         let leads_control = self.core.group.status().role == Role::Leader;
-        let losses = self.set_aside_problems(&self.replicas.all()).into_iter().map(|it| it.what).collect();
+        let replicas = self.replicas.all();
+        let failovers = self.failover_news(&replicas).into_iter().map(|it| (it.subjects, it.what)).collect();
+        let losses = self.set_aside_problems(&replicas).into_iter().map(|it| it.what).collect();
         self.core.group.with_state(|state| {
             let node = |node: &longshore_core::membership::NodeRecord| {
                 let seen = SeenNode {
@@ -248,6 +255,7 @@ impl NodeApi {
                 leads_control,
                 is_settled: state.ring.as_ref().is_none_or(longshore_core::ring::Ring::is_settled),
                 losses,
+                failovers,
             }
         })
     }
