@@ -1,4 +1,4 @@
-"""Three hosts, and a browser on the first. No host has a route to the outside."""
+"""Three hosts, and a browser on one of them. No host has a route to the outside."""
 
 import contextlib
 import ctypes
@@ -21,11 +21,16 @@ DESKTOP = {"width": 1440, "height": 900}
 
 class Desk(ImageHosts):
     closed = ()
+    # The host with the browser.
+    seat = 1
 
-    def form(self):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
         # Commands keep this thread, which is neither in the browser's network nor under its limits.
         self.outside = ThreadPoolExecutor(1)
         self.errors = []
+
+    def form(self):
         self.settings["LONGSHORE_DEFAULT_BACKUPS"] = "off"
         super().form()
 
@@ -37,8 +42,8 @@ class Desk(ImageHosts):
 
     @contextlib.contextmanager
     def browser(self):
-        """Moves the calling thread into the network of the first host."""
-        with open(self.networks[0]) as network:
+        """Moves the calling thread into the network of `seat`."""
+        with open(self.networks[self.seat - 1]) as network:
             assert ctypes.CDLL(None).setns(network.fileno(), CLONE_NEWNET) == 0
         expect.set_options(timeout=90000)
         with chromium() as self.chromium:
@@ -48,7 +53,8 @@ class Desk(ImageHosts):
 
     def link(self, token=None):
         variables = [f"LONGSHORE_TOKEN={token}"] if token else []
-        return self.run("env", *variables, self.longshore, "--data-dir", self.folder / "1", "ui", "--link").stdout.strip()
+        command = [self.longshore, "--data-dir", self.folder / str(self.seat), "ui", "--link"]
+        return self.run("env", *variables, *command).stdout.strip()
 
     def add_user(self, name, options):
         """Returns a token."""
@@ -66,7 +72,7 @@ class Desk(ImageHosts):
             yield page
 
     def request(self, path, domain="127.0.0.1", port=80, method="GET", secret=None, body=None):
-        """Returns the status and the text of an answer of the first host."""
+        """Returns the status and the text of an answer of `seat`."""
         headers = {"Host": domain, "Content-Type": "application/json"} | ({"Authorization": f"Bearer {secret}"} if secret else {})
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
             connection.request(method, path, body, headers)

@@ -131,18 +131,35 @@ export const undoButton = (project, kind) =>
     verb: "Undo",
   })));
 
-export const failOverButton = (project, job) =>
-  button(project, "Fail over", () => beginJob(project, job, (plan) => ({
-    title: `Fail ${project} over to ${plan.to}?`,
+/** A plan without a point goes to the mirror. The first of its discards says which writes that has. */
+function costOfFailover(project, plan, mirror) {
+  if (!plan.point) {
+    const [writes, ...discards] = plan.discards;
+    return { loss: `The mirror on ${writes}.`, lines: [`${project} starts on ${plan.to} from its mirror.`, ...discardsOf({ discards })] };
+  }
+  const isMirrorNewer = mirror?.whole_until_ms > plan.point.taken_at_ms;
+  return {
     loss: lossOf(plan),
     lines: [
       `${project} starts on ${plan.to} from its backup. The newer writes stay only on ${plan.from}.`,
+      isMirrorNewer && `This gives up its mirror on ${mirror.mirror}, which has every write until ${date(mirror.whole_until_ms)}.`,
       ...discardsOf(plan),
-      ...plan.along.map((other) => (other.refusal ? `${other.session} stays: ${other.refusal}.` : `${other.session} goes along, from its own backup.`)),
     ],
-    promise: job.confirmed_off && `I have made sure that ${plan.from} is off. Otherwise ${project} would run twice.`,
-    verb: "Fail over",
-  })), "danger");
+  };
+}
+
+export const failOverButton = (project, job, mirror) =>
+  button(project, "Fail over", () => beginJob(project, job, (plan) => {
+    const { loss, lines } = costOfFailover(project, plan, mirror);
+    const along = plan.along.map((other) => (other.refusal ? `${other.session} stays: ${other.refusal}.` : `${other.session} goes along, with a failover of its own.`));
+    return {
+      title: `Fail ${project} over to ${plan.to}?`,
+      loss,
+      lines: [...lines, ...along],
+      promise: job.confirmed_off && `I have made sure that ${plan.from} is off. Otherwise ${project} would run twice.`,
+      verb: "Fail over",
+    };
+  }), "danger");
 
 export const acceptButton = (project) =>
   button(project, "Accept the loss", async () => {

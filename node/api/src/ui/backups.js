@@ -3,8 +3,8 @@
 import { acceptButton, backUpButton, downloadButton, failOverButton, restoreButton, undoButton } from "./actions.js";
 import { latest } from "./api.js";
 import { h, redraw } from "./dom.js";
-import { bar, card, empty, notice, rows } from "./parts.js";
-import { awayHosts, hasData } from "./state.js";
+import { bar, card, empty, fact, notice, rows } from "./parts.js";
+import { awayHosts, hasData, mirrorOf } from "./state.js";
 import { bytes, capital, clock, count, date, exactly, joined, span } from "./words.js";
 
 const PERIOD_MS = 2000;
@@ -17,6 +17,10 @@ let unfolded = null;
 
 const nameOf = (job) => (job.kind === "point" ? "backup" : job.kind);
 
+/** The API counts a conversion for the mirror among the moves. */
+const isConversion = (page, project, job) =>
+  job?.kind === "move" && mirrorOf(page, project) && latest(`sessions/${project.name}/mirror`, PERIOD_MS).value?.conversions.includes(job.id);
+
 export function jobProgress(job) {
   const within = job.total_bytes ? job.done_bytes / job.total_bytes : 0;
   const step = job.steps.length > 1 && `step ${job.step + 1} of ${job.steps.length}`;
@@ -27,10 +31,12 @@ export function jobProgress(job) {
 }
 
 /** What the owner must know on each of the project's tabs. */
-export function dataNotices(project, rights) {
+export function dataNotices(page, project, rights) {
   if (!hasData(project)) return [];
   const session = latest(`sessions/${project.name}`, PERIOD_MS).value;
-  const job = session?.jobs.at(-1);
+  // The line of the mirror shows a conversion, and its failure.
+  const last = session?.jobs.at(-1);
+  const job = isConversion(page, project, last) ? undefined : last;
   const setAside = (session && latest(`sessions/${project.name}/failover`, 5 * PERIOD_MS).value?.set_aside) ?? [];
   const writes = setAside.map((it) => `writes from ${date(it.from_at_ms)} to ${clock(it.until_at_ms)} are only ${it.point ? `in the backup ${it.point}` : `on ${it.node}`}`);
   return [
@@ -40,14 +46,19 @@ export function dataNotices(project, rights) {
   ];
 }
 
+function failoverWords(failover) {
+  if (!failover) return "By hand";
+  const how = failover.max_loss_ms ? `loses up to ${exactly(failover.max_loss_ms)}` : "to a mirror that is in sync";
+  return `Automatic, ${how}${failover.guarded ? "" : "; suspended at present"}`;
+}
+
 function protection(project, { schedule, failover, backup, unprotected }) {
-  const fact = (name, text) => h("div", h("dt.soft", name), h("dd", text));
   const offsite = backup.offsite;
   return card("protection", "Protection", "",
     notice("warning", unprotected && `${unprotected.what.replace(/^.*?: /, "")}; run \`${unprotected.hint}\``),
     h("dl",
       fact("Schedule", schedule ? `Every ${exactly(schedule.every_ms)}, kept for ${exactly(schedule.keep_ms)}` : "None"),
-      fact("Failover", failover ? `Automatic, loses up to ${exactly(failover.max_loss_ms)}` : "By hand"),
+      fact("Failover", failoverWords(failover)),
       fact("Outside the fleet", offsite?.point ? `In ${offsite.target}, ${span(offsite.age_ms)} old` : "No copy"),
       fact("Data", Object.entries(project.data).map((pair) => pair.join(" on ")).join(", ")),
     ),
@@ -55,7 +66,7 @@ function protection(project, { schedule, failover, backup, unprotected }) {
 }
 
 /** `failover`: the incident's job for this project. A restore would need the host that is away. */
-function pointRow(project, point, rights, failover) {
+function pointRow(project, point, rights, failover, mirror) {
   const holders = point.holders.map((it) => `${it.node}${!it.responds ? " (away)" : it.state === "copying" ? " (copying)" : ""}`);
   const isUsable = rights.may_restore && !point.damaged;
   return {
@@ -66,7 +77,7 @@ function pointRow(project, point, rights, failover) {
     side: `${span(point.age_ms)} ago`,
     buttons: isUsable && [
       downloadButton(project.name, point.id),
-      failover ? failOverButton(project.name, { ...failover, point: point.id }) : restoreButton(project.name, point.id),
+      failover ? failOverButton(project.name, { ...failover, point: point.id }, mirror) : restoreButton(project.name, point.id),
     ],
   };
 }
@@ -85,7 +96,7 @@ export function backups(page, project, rights) {
   const switched = session?.jobs.findLast((it) => SWITCHES.includes(it.kind));
   const canUndo = session?.retained.some((volume) => !awayHosts(page).includes(volume.node));
   const buttons = h("div.buttons",
-    rights.may_restore && canUndo && undoButton(project.name, switched?.kind ?? "last switch"),
+    rights.may_restore && canUndo && undoButton(project.name, isConversion(page, project, switched) ? "conversion" : switched?.kind ?? "last switch"),
     rights.may_take_points && backUpButton(project.name),
   );
   return [
@@ -93,7 +104,7 @@ export function backups(page, project, rights) {
     card("backups", "Backups", buttons,
       error?.status !== 404 && notice("warning", error?.message),
       job?.running && job.kind === "point" && jobProgress(job),
-      shown.length ? rows(shown.map((point) => pointRow(project, point, rights, failover))) : empty("No backup yet."),
+      shown.length ? rows(shown.map((point) => pointRow(project, point, rights, failover, mirrorOf(page, project)))) : empty("No backup yet."),
       shown.length < points.length && h("button", { onclick: unfold }, `Show all ${count(points.length, "backup")}`),
     ),
   ];

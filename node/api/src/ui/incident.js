@@ -6,7 +6,7 @@ import { jobProgress } from "./backups.js";
 import { h, withCommands } from "./dom.js";
 import { login } from "./login.js";
 import { icon } from "./parts.js";
-import { sessionOf } from "./state.js";
+import { mirrorOf, sessionOf } from "./state.js";
 import { capital } from "./words.js";
 
 /** The page asks for the rights in each project that has a button. */
@@ -22,7 +22,7 @@ function strandedProject(page, project, at) {
       h("p", withCommands(capital(what))),
       running ? jobProgress(running) : h("code.command", command),
     ),
-    mayAct && failOverButton(name, job),
+    mayAct && failOverButton(name, job, mirrorOf(page, project)),
   );
 }
 

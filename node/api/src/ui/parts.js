@@ -10,6 +10,7 @@ const ICONS = {
   warning: "M12 6v8M12 18h.01",
   bad: "M12 4L2.5 20h19zM12 10v4.5M12 17.3h.01",
   shield: "M12 3l7.5 3v5.5c0 4.5-3 7.8-7.5 9.5-4.5-1.7-7.5-5-7.5-9.5V6z",
+  mirror: "M9 9h11.5v11.5H9zM15 9V3.5H3.5V15H9",
   link: "M14 4h6v6M20 4l-9 9M18 14v6H4V6h6",
 };
 
@@ -25,6 +26,9 @@ export const empty = (text) => h("p.empty", withCommands(text));
 
 export const card = (id, title, about, ...content) =>
   h("section.card", { id, key: id, "aria-label": title }, h("header", h("h2", title), h("div.soft", about)), content);
+
+/** An entry of a `dl`. */
+export const fact = (name, text) => h("div", h("dt.soft", name), h("dd", text));
 
 /** A line of a list: a `title` with its `state`, lines `about` it, a `side` text, and `buttons`. */
 export const row = ({ key, title, state, about = [], side, buttons = [] }) =>

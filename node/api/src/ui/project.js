@@ -7,6 +7,7 @@ import { charts } from "./charts.js";
 import { h } from "./dom.js";
 import { login } from "./login.js";
 import { logs } from "./logs.js";
+import { mirrorCard, mirrorLine, mirrorNotices } from "./mirror.js";
 import { names } from "./names.js";
 import { card, empty, icon, notice, pill, rows, siteLink } from "./parts.js";
 import { awayHosts, backupState, costForProject, hostsOf, serviceState, stateOf } from "./state.js";
@@ -25,10 +26,10 @@ export function addresses(project) {
   return urls.length ? urls.slice(0, URLS_SHOWN).map((url) => siteLink(url)) : ports.slice(0, URLS_SHOWN).map((port) => h("span", port));
 }
 
-/** Its newest backup, and what the death of its host would do. */
+/** Its mirror, its newest backup, and what the death of its host would do. */
 export function safety(page, project) {
   const line = (name, said) => said && h("p", { tone: said[1] }, icon(name), h("span", said[0]));
-  return h("div.safety", line("shield", backupState(page, project)), line("fleet", costForProject(project, awayHosts(page))));
+  return h("div.safety", mirrorLine(page, project), line("shield", backupState(page, project)), line("fleet", costForProject(page, project)));
 }
 
 function serviceRow(project, service, away, rights) {
@@ -82,6 +83,7 @@ function overview(page, project, rights) {
   return [
     charts(project),
     card("services", "Services", count(services.length, "service"), rows(services)),
+    mirrorCard(page, project),
     jobs.length > 0 && card("jobs", "Jobs", "", rows(jobs)),
     project.services.some((service) => service.urls?.length) && names(project.name),
   ];
@@ -125,7 +127,8 @@ export function projectPage(page, name, tab = TABS[0]) {
     h("div.notices", { key: "notices" },
       notice("bad", failure && `the last deploy has failed at ${failure.service}: ${failure.why}`, failure?.output && h("pre", failure.output)),
       project.problems.map((problem) => notice("warning", problem)),
-      dataNotices(project, rights),
+      mirrorNotices(page, project),
+      dataNotices(page, project, rights),
     ),
     content(page, project, tab, rights),
   ];

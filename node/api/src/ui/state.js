@@ -1,13 +1,16 @@
 // What the overview says about a project, in words.
 
 import { latest } from "./api.js";
-import { atMost, count, span } from "./words.js";
+import { atMost, capital, count, span } from "./words.js";
 
 /** The node asks all groups and hosts for it. */
 const FORECAST_PERIOD_MS = 15000;
 
 export const awayHosts = (page) => page.hosts.filter((host) => host.state[0] === "failed").map((host) => host.name);
 export const sessionOf = (page, project) => page.sessions.find((session) => session.name === project.name);
+/** Nothing if the project has no mirror, and asks for none. */
+export const mirrorOf = (page, project) => page.mirrors?.find((mirror) => mirror.session === project.name);
+const isMirrored = (page, project) => mirrorOf(page, project)?.state === "mirrored";
 export const hasData = (project) => Object.keys(project.data).length > 0;
 
 /** That a host does not respond is known sooner than the state of its containers. */
@@ -40,7 +43,7 @@ export const hostsOf = (project) => [...new Set(project.services.flatMap((servic
 
 /** The names of all whose data has one copy. The node's finding can come a moment after the projects. */
 export function withOneCopy(page) {
-  const unsaved = page.projects.filter((project) => hasData(project) && !sessionOf(page, project)?.newest);
+  const unsaved = page.projects.filter((project) => hasData(project) && !sessionOf(page, project)?.newest && !isMirrored(page, project));
   return [...new Set([...page.one_copy, ...unsaved.map((project) => project.name)])];
 }
 
@@ -48,10 +51,17 @@ export function withOneCopy(page) {
 export function backupState(page, project) {
   if (!hasData(project)) return ["No data to back up", "plain"];
   const { newest, unprotected } = sessionOf(page, project) ?? {};
+  if (!newest && isMirrored(page, project)) return ["No backup, and a mirror copies mistakes too", "plain"];
   if (!newest) return ["No backup: its data has one copy", "warning"];
   const age = `Backed up ${span(newest.age_ms)} ago`;
   if (page.one_copy.includes(project.name)) return [`${age}, but some data has one copy`, "warning"];
   return [age, unprotected ? "warning" : "good"];
+}
+
+/** A text and its tone. */
+export function mirrorState({ state, summary, pending }) {
+  const tones = { mirrored: "good", home_silent: "bad", home_in_doubt: "bad" };
+  return [capital(summary), tones[state] ?? (pending ? "active" : "warning")];
 }
 
 /** What the death of each host would do, by its name. */
@@ -83,7 +93,8 @@ export function costOfHost({ projects, findings, lost_groups, verdict }) {
 }
 
 /** A text and its tone, for the death of the project's host. Nothing if that is unknown. */
-export function costForProject(project, away) {
+export function costForProject(page, project) {
+  const away = awayHosts(page);
   const host = project.host ?? hostsOf(project)[0];
   const fate = !away.includes(host) && forecasts().get(host)?.projects.find((it) => it.name === project.name);
   if (!fate) return null;
@@ -94,8 +105,10 @@ export function costForProject(project, away) {
     perhaps: "it may stay down",
     when_you_act: "down until you act",
   }[fate.comeback];
+  let loss = isMirrored(page, project) ? ", loses no synced write" : "";
   // Without a schedule, the loss has no limit.
-  const loss = fate.loss_max_ms ? `, loses up to ${atMost(fate.loss_max_ms)}` : fate.loss_ms ? ", loses all since its backup" : "";
+  if (fate.loss_ms) loss = ", loses all since its backup";
+  if (fate.loss_max_ms) loss = `, loses up to ${atMost(fate.loss_max_ms)}`;
   const isSafe = ["never_stops", "by_itself"].includes(fate.comeback);
   return [`If ${host} dies: ${comeback}${loss}`, isSafe ? "good" : "plain"];
 }

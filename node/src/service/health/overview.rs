@@ -48,6 +48,7 @@ struct SlowAnswers {
     events: Vec<FleetEventView>,
     projects: Vec<ProjectView>,
     sessions: Vec<SessionView>,
+    mirrors: Vec<MirrorView>,
     offsite: OffsiteStatus,
 }
 
@@ -61,6 +62,7 @@ struct Document<'a> {
     one_copy: Vec<String>,
     projects: &'a [ProjectView],
     sessions: &'a [SessionView],
+    mirrors: &'a [MirrorView],
     offsite: &'a OffsiteStatus,
 }
 
@@ -139,9 +141,9 @@ impl NodeApi {
         let (health, plots) = (Some(self.health_with(problems)), self.work.last_hour.plots());
         let page = Page::of(PageAnswers { answers, containers, runs, health, plots, events });
         let known = self.overviews.slow.lock();
-        let SlowAnswers { projects, sessions, offsite, .. } = &*known;
-        let json = serde_json::to_vec(&Document { page, incident, one_copy, projects, sessions, offsite })
-            .expect("the page encodes as JSON");
+        let SlowAnswers { projects, sessions, mirrors, offsite, .. } = &*known;
+        let document = Document { page, incident, one_copy, projects, sessions, mirrors, offsite };
+        let json = serde_json::to_vec(&document).expect("the page encodes as JSON");
         let tag = format!("\"{}\"", &blake3::hash(&json).to_hex()[..16]);
         Ok(OverviewDocument { tag, json: Bytes::from(json) })
     }
@@ -193,8 +195,13 @@ impl NodeApi {
                 known.lock().sessions = sessions;
             }
         });
+        let mirrors = self.refresh(|this, known| async move {
+            if let Ok(mirrors) = this.list_mirrors().await {
+                known.lock().mirrors = mirrors;
+            }
+        });
         if is_outdated {
-            let all = async { tokio::join!(containers, runs, volumes, outage, events, projects) };
+            let all = async { tokio::join!(containers, runs, volumes, outage, events, projects, mirrors) };
             let _ = Runtime::timeout(ENGINES_TIMEOUT, all).await;
         }
     }

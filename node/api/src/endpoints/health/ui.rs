@@ -28,6 +28,7 @@ const FILES: &[(&str, &str, &str)] = &[
     embedded!(SCRIPT, "incident.js"),
     embedded!(SCRIPT, "login.js"),
     embedded!(SCRIPT, "logs.js"),
+    embedded!(SCRIPT, "mirror.js"),
     embedded!(SCRIPT, "names.js"),
     embedded!(SCRIPT, "parts.js"),
     embedded!(SCRIPT, "project.js"),
