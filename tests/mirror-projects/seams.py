@@ -29,33 +29,20 @@ class ReplacedHosts(MirrorHosts):
             self.lose(number)
         if self.is_member(number):
             self.type(f"node rm p{number} --force --yes")
+        self.start_engine(number)
         folder = self.host_folder(number) / "node"
         shutil.rmtree(folder)
         folder.mkdir(0o700)
-        self.start_engine(number)
         if containers := self.docker(number, "ps", "--all", "--quiet").split():
             self.docker(number, "rm", "--force", *containers)
         token = re.search(r"LSJ1\S*", self.type("token create")).group()
-        self.start_node(
-            number,
-            "join",
-            "--token",
-            token,
-            f"{self.addresses[self.alive()[0] - 1]}:7400",
-        )
+        self.start_node(number, "join", "--token", token, f"{self.addresses[self.alive()[0] - 1]}:7400")
         self.start_guard(number)
         eventually(lambda: self.is_listening(number) and self.is_member(number))
 
     def state_of(self, number):
         nodes = eventually(lambda: self.view("node ls"))["nodes"]
-        return next(
-            (
-                node["state"]
-                for node in nodes
-                if node["name"] == f"p{number}" and node["state"] != "left"
-            ),
-            None,
-        )
+        return next((node["state"] for node in nodes if node["name"] == f"p{number}" and node["state"] != "left"), None)
 
     def is_member(self, number):
         return self.state_of(number) is not None
@@ -84,17 +71,14 @@ def guarded_shop(hosts):
     hosts.heal()
     shop = hosts.shop
     shop.unreachable.clear()
+    shop.type("project set --failover auto --max-loss 0s")
     shop.until_guarded()
     shop.type("backup")
     return shop
 
 
 def generations_on(shop, number):
-    return [
-        it
-        for it in eventually(lambda: shop.view("project generations"))
-        if it["node"] == f"p{number}"
-    ]
+    return [it for it in eventually(lambda: shop.view("project generations")) if it["node"] == f"p{number}"]
 
 
 def require_no_process(hosts, number):
@@ -114,11 +98,7 @@ def until_mirrored_without(shop, number):
 
 
 def follow_the_failover_in(shop, text):
-    [command, *_] = [
-        command
-        for command in commands_in(text)
-        if command.startswith("project failover")
-    ]
+    [command, *_] = [command for command in commands_in(text) if command.startswith("project failover")]
     shop.type(f"{command} --yes")
 
 
@@ -128,18 +108,12 @@ def check_mirrors_leave_until_one_host_is_left(hosts):
     began = time.monotonic()
     with shop.losing_nothing():
         first = shop.mirror()
-        says(
-            hosts.leave(first),
-            f"shop loses its mirror on p{first}, and has none until another host has caught up",
-        )
+        says(hosts.leave(first), f"shop loses its mirror on p{first}, and has none until another host has caught up")
         require_no_copy(hosts, first)
         until_mirrored_without(shop, first)
 
         second = shop.mirror()
-        says(
-            hosts.leave(second),
-            f"shop loses its mirror on p{second}, and the fleet has no other host",
-        )
+        says(hosts.leave(second), f"shop loses its mirror on p{second}, and the fleet has no other host")
         require_no_copy(hosts, second)
         view = shop.mirror_view()
         same((view["mirror"], view["why"]), (None, "the fleet has no second host"))
@@ -181,11 +155,7 @@ def check_host_with_a_retained_image_leaves_and_keeps_its_file(hosts):
     shop.until_guarded()
     with shop.losing_nothing():
         shop.type("project move")
-        says(
-            hosts.leave(home),
-            "shop can no longer return to generation",
-            f"which is on p{home}",
-        )
+        says(hosts.leave(home), "shop can no longer return to generation", f"which is on p{home}")
         same([copy.image for copy in hosts.copies_on(home)], [retained])
         require_no_process(hosts, home)
         until_mirrored_without(shop, home)
@@ -196,16 +166,12 @@ def check_mirror_of_a_damaged_home_does_not_leave(hosts):
     home, mirror = shop.home(), shop.mirror()
     shop.write_some()
     shop.type("project set --failover manual")
-    try:
-        shop.copy_on(home).image.unlink()
-        hint = shop.until("home_in_doubt")["hint"]
-        refused = hosts.attempt_on(mirror, "leave")
-        same(refused.returncode, 1)
-        says(refused.stderr, "only good copy")
-        follow_the_failover_in(shop, hint)
-    finally:
-        hosts.type(f"node undrain p{mirror}")
-        shop.type("project set --failover auto --max-loss 0s")
+    shop.copy_on(home).image.unlink()
+    hint = shop.until("home_in_doubt")["hint"]
+    refused = hosts.attempt_on(mirror, "leave")
+    same(refused.returncode, 1)
+    says(refused.stderr, "only good copy")
+    follow_the_failover_in(shop, hint)
     shop.require_all_writes()
 
 
@@ -242,19 +208,13 @@ def check_dead_home_is_removed_by_force_before_the_failover(hosts):
     shop = guarded_shop(hosts)
     home, mirror = shop.home(), shop.mirror()
     shop.type("project set --failover manual")
-    try:
-        shop.until("mirrored")
-        with shop.losing_nothing():
-            hosts.lose(home)
-            eventually(lambda: hosts.state_of(home) == "failed")
-            says(
-                hosts.type(f"node rm p{home}", code=1),
-                f"its mirror on p{mirror} can take over",
-            )
-            follow_the_failover_in(shop, hosts.type(f"node rm p{home} --force --yes"))
-            until_mirrored_without(shop, home)
-    finally:
-        shop.type("project set --failover auto --max-loss 0s")
+    shop.until("mirrored")
+    with shop.losing_nothing():
+        hosts.lose(home)
+        eventually(lambda: hosts.state_of(home) == "failed")
+        says(hosts.type(f"node rm p{home}", code=1), f"its mirror on p{mirror} can take over")
+        follow_the_failover_in(shop, hosts.type(f"node rm p{home} --force --yes"))
+        until_mirrored_without(shop, home)
     same((shop.running_on(), shop.set_aside()), ({mirror}, []))
 
 
@@ -262,24 +222,21 @@ def check_removed_home_cannot_reach_its_mirror(hosts):
     shop = guarded_shop(hosts)
     home, mirror = shop.home(), shop.mirror()
     shop.type("project set --failover manual")
-    try:
-        shop.until("mirrored")
-        shop.write_some()
-        copy = shop.copy_on(mirror)
-        shop.unreachable = {home}
-        with cut_off(hosts, home):
-            shop.type(f"node rm p{home} --force --yes")
-            eventually(lambda: copy.status()["progress"]["state"] != "following")
-            whole_until_ms = copy.status()["whole_until_ms"]
-        # Its proxy and its server outlive its node, and keep dialling.
-        hosts.nodes[home].wait()
-        assert hosts.proxies(home) and hosts.keepers(home)
-        time.sleep(REDIALS_S)
-        same(copy.status()["whole_until_ms"], whole_until_ms)
-        hosts.lose(home)
-        follow_the_failover_in(shop, shop.until("home_silent")["hint"])
-    finally:
-        shop.type("project set --failover auto --max-loss 0s")
+    shop.until("mirrored")
+    shop.write_some()
+    copy = shop.copy_on(mirror)
+    shop.unreachable = {home}
+    with cut_off(hosts, home):
+        shop.type(f"node rm p{home} --force --yes")
+        eventually(lambda: copy.status()["progress"]["state"] != "following")
+        whole_until_ms = copy.status()["whole_until_ms"]
+    # Its proxy and its server outlive its node, and keep dialling.
+    hosts.nodes[home].wait()
+    assert hosts.proxies(home) and hosts.keepers(home)
+    time.sleep(REDIALS_S)
+    same(copy.status()["whole_until_ms"], whole_until_ms)
+    hosts.lose(home)
+    follow_the_failover_in(shop, shop.until("home_silent")["hint"])
     shop.require_all_writes()
 
 
@@ -287,18 +244,11 @@ def lose_the_majority(hosts, survivor):
     shop = hosts.shop
     with shop.losing_nothing():
         hosts.lose_together(*set(hosts.numbers) - {survivor})
-        eventually(
-            lambda: hosts.attempt_on(survivor, "recover", "plan").returncode == 0
-        )
+        eventually(lambda: hosts.attempt_on(survivor, "recover", "plan").returncode == 0)
         hosts.type("recover apply --failover --yes")
     same(shop.running_on(), {survivor})
     eventually(lambda: shop.mirror_view()["mirror"] is None)
-    eventually(
-        lambda: (
-            {number_of(it["node"]) for it in shop.view("project generations")}
-            == {survivor}
-        )
-    )
+    eventually(lambda: {number_of(it["node"]) for it in shop.view("project generations")} == {survivor})
     with shop.losing_nothing():
         guarded_shop(hosts)
 

@@ -3,10 +3,11 @@
 import json
 import time
 
+from seams import STALL_MAX_S
+
 from checks import eventually, same, says
 from compose_project import Project
 from hosts import terminate
-from seams import STALL_MAX_S
 
 HOSTS = 3
 DENIED = 3
@@ -27,24 +28,15 @@ ACTIONS = (
 
 
 def type_as(hosts, user, line, code=0):
-    ended = hosts.run(
-        "env",
-        f"LONGSHORE_TOKEN_FILE={hosts.files / user}.token",
-        *hosts.shop.command(line),
-        code=code,
-    )
+    ended = hosts.run("env", f"LONGSHORE_TOKEN_FILE={hosts.files / user}.token", *hosts.shop.command(line), code=code)
     return ended.stdout + ended.stderr
 
 
 def until_audited(hosts, user, *words):
     def events():
-        return hosts.type(
-            f"audit ls --user {user} --project shop --limit 1000"
-        ).splitlines()
+        return hosts.type(f"audit ls --user {user} --project shop --limit 1000").splitlines()
 
-    eventually(
-        lambda: any(all(word in event for word in words) for event in events()), 30
-    )
+    eventually(lambda: any(all(word in event for word in words) for event in events()), 30)
 
 
 def set_up(hosts):
@@ -82,12 +74,7 @@ def check_all_who_may_read_see_the_mirror(hosts):
     """Reading is not limited to a user's own projects."""
     hosts.shop.until_guarded()
     for user in ("admin", "shopkeeper", "stranger", *READERS):
-        same(
-            json.loads(type_as(hosts, user, "project mirror shop --format json"))[
-                "state"
-            ],
-            "mirrored",
-        )
+        same(json.loads(type_as(hosts, user, "project mirror shop --format json"))["state"], "mirrored")
     type_as(hosts, "cache", "project mirror shop", DENIED)
 
 
@@ -108,10 +95,7 @@ def check_permitted_actions_are_audited(hosts):
     with shop.losing_nothing():
         for user in ("admin", "shopkeeper"):
             shop.until_guarded()
-            says(
-                type_as(hosts, user, "project mirror shop --trust --yes", code=1),
-                "not in doubt",
-            )
+            says(type_as(hosts, user, "project mirror shop --trust --yes", code=1), "not in doubt")
             type_as(hosts, user, "project mirror shop --check")
             type_as(hosts, user, "project mirror shop --renew --yes")
             until_audited(hosts, user, "check", "mirror")
@@ -133,10 +117,7 @@ def check_deployer_updates_the_mirrored_project(hosts):
         for user in ("deployer", "operator"):
             type_as(hosts, user, "up")
             shop.until_guarded()
-    says(
-        type_as(hosts, "deployer", "exec app busybox grep /new /proc/mounts"),
-        "/dev/loop",
-    )
+    says(type_as(hosts, "deployer", "exec app busybox grep /new /proc/mounts"), "/dev/loop")
 
 
 def check_rotation_stalls_no_writer_and_the_links_can_be_opened_anew(hosts):

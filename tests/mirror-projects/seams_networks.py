@@ -4,6 +4,7 @@ import contextlib
 import time
 
 from automatic import HostsWithSystemd
+
 from checks import eventually, same, says
 from compose_project import Project, number_of
 
@@ -43,9 +44,7 @@ def set_up(hosts):
 
 
 def until_together(number, *projects):
-    eventually(
-        lambda: all(project.running_on() == {number} for project in projects), 150
-    )
+    eventually(lambda: all(project.running_on() == {number} for project in projects), 150)
     for project in projects:
         for other in projects:
             eventually(lambda project=project, other=other: project.can_call(other))
@@ -56,14 +55,10 @@ def going_to_the_mirror(hosts, *others):
     """Yields the home of all. They must then meet on the host of the mirror of `shop`, with every write."""
     shop = hosts.shop
     hosts.heal()
-    mirrored = [
-        project for project in (shop, *others) if project.settings.get("mirror")
-    ]
+    mirrored = [project for project in (shop, *others) if project.settings.get("mirror")]
     for project in mirrored:
         project.until_guarded()
-    eventually(
-        lambda: len({project.mirror_view()["mirror"] for project in mirrored}) == 1
-    )
+    eventually(lambda: len({project.mirror_view()["mirror"] for project in mirrored}) == 1)
     for project in mirrored:
         project.until_guarded()
     home, mirror = shop.home(), shop.mirror()
@@ -83,14 +78,8 @@ def cut_power(hosts, *others):
         [forecast] = hosts.view(f"what-if dies p{home}")["forecasts"]
         told = {it["name"]: it for it in forecast["projects"]}
         for name in projects:
-            same(
-                (name, told[name]["comeback"], told[name]["hosts"]),
-                (name, "by_itself", [f"p{mirror}"]),
-            )
-            says(
-                hosts.type(f"ls {name}"),
-                f"If p{home} dies: {name} starts on p{mirror} after",
-            )
+            same((name, told[name]["comeback"], told[name]["hosts"]), (name, "by_itself", [f"p{mirror}"]))
+            says(hosts.type(f"ls {name}"), f"If p{home} dies: {name} starts on p{mirror} after")
         cut = time.monotonic()
         hosts.lose(home)
         back = {}
@@ -103,19 +92,13 @@ def cut_power(hosts, *others):
 
         eventually(are_back)
     ranges = {name: [ms // 1000 for ms in told[name]["down_ms"]] for name in back}
-    return "; ".join(
-        f"{name} was back after {back[name]:.0f} s, foretold {ranges[name]}"
-        for name in back
-    )
+    return "; ".join(f"{name} was back after {back[name]:.0f} s, foretold {ranges[name]}" for name in back)
 
 
 def drain(hosts, *others):
     with going_to_the_mirror(hosts, *others) as home:
         [forecast] = hosts.view(f"what-if drain p{home}")["forecasts"]
-        same(
-            {number_of(host) for it in forecast["projects"] for host in it["hosts"]},
-            {hosts.shop.mirror()},
-        )
+        same({number_of(host) for it in forecast["projects"] for host in it["hosts"]}, {hosts.shop.mirror()})
         try:
             hosts.type(f"node drain p{home}")
         finally:

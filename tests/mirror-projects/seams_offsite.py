@@ -58,9 +58,7 @@ def require_writes_until(shop, moment):
 def require_a_working_mirror(hosts):
     shop = hosts.shop
     shop.until_guarded()
-    eventually(
-        lambda: sum(len(hosts.copies_on(number)) for number in hosts.numbers) == 2
-    )
+    eventually(lambda: sum(len(hosts.copies_on(number)) for number in hosts.numbers) == 2)
     eventually(lambda: "mirror" not in hosts.attempt_on(1, "health").stdout)
     mirror = shop.mirror()
     with shop.losing_nothing():
@@ -123,10 +121,7 @@ def check_fleet_is_rebuilt_on_one_host_and_grows(hosts):
         with hosts.only_the_first():
             rebuild(hosts, words, moment)
             view = shop.mirror_view()
-            same(
-                (view["home"], view["mirror"], view["why"]),
-                ("p1", None, "that takes effect with a second host"),
-            )
+            same((view["home"], view["mirror"], view["why"]), ("p1", None, "that takes effect with a second host"))
             same(hosts.copies_on(1), [])
         with shop.losing_nothing():
             for number in hosts.numbers[1:]:

@@ -15,13 +15,8 @@ class MixedHosts(MirrorHosts):
     """The older release founds the fleet. All hosts but one are then upgraded."""
 
     def form(self):
-        self.newer, self.longshore = (
-            self.longshore,
-            os.environ["LONGSHORE_UPGRADE_FROM"],
-        )
-        self.old_version = subprocess.check_output(
-            [self.longshore, "version"], text=True
-        ).split()[1]
+        self.newer, self.longshore = (self.longshore, os.environ["LONGSHORE_UPGRADE_FROM"])
+        self.old_version = subprocess.check_output([self.longshore, "version"], text=True).split()[1]
         super().form()
 
     def upgrade_host(self, number):
@@ -56,10 +51,7 @@ def check_line_is_refused_with_the_name_of_the_old_node(hosts):
             ended = shop.attempt("up", on=asked)
             assert ended.returncode != 0, ended.stdout
             says(ended.stderr, "mirror", f"p{OLD_HOST} ({hosts.old_version})")
-    same(
-        (hosts.containers(), [hosts.copies_on(number) for number in hosts.numbers]),
-        (containers, [[]] * HOSTS),
-    )
+    same((hosts.containers(), [hosts.copies_on(number) for number in hosts.numbers]), (containers, [[]] * HOSTS))
 
 
 def check_line_takes_effect_after_the_upgrade(hosts):
