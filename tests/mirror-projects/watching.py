@@ -17,7 +17,6 @@ from playwright.sync_api import expect
 
 from checks import eventually, same, says
 from compose_project import MIRRORED_BY_COMMAND, Project
-from faults import stalled
 from http_stand_in import Reply, StandIn
 from mirror_hosts import MirrorHosts
 
@@ -29,14 +28,15 @@ LOSSLESS = "longshore project set shop --failover auto --max-loss 0s"
 
 
 class WatchedHosts(Desk, MirrorHosts):
-    # The hosts keep the names p1 to p3.
+    # The hosts keep the names p1 to p3, and `limited` needs their network links.
     start = MirrorHosts.start
+    link = MirrorHosts.link
 
     def browse(self, seat, action):
         """`action` gets the first page. A thread of its own, since it stays in that host's network."""
 
         def at_the_desk():
-            with self.browser(), self.tab(self.link()) as page:
+            with self.browser(), self.tab(Desk.link(self)) as page:
                 action(page)
 
         self.seat = seat
@@ -134,49 +134,6 @@ def check_up_does_not_contradict_itself(hosts):
     assert "would not fail over" not in said, said
 
 
-def check_power_cut_gives_one_message_and_shows_everywhere(hosts):
-    shop = shop_with(hosts, AUTOMATIC)
-    home, mirror, third = shop.home(), shop.mirror(), bystander(hosts)
-    same(hosts.metric("catch_up_ratio"), {home: 1})
-    same(hosts.metric("image_bytes"), dict.fromkeys((home, mirror), shop.mirror_view()["size_bytes"]))
-    same(hosts.metric("image_cannot_grow"), {home: 0, mirror: 0})
-
-    def watch_the_cut(page):
-        card = page.locator(".project[data-key=shop]")
-        expect(card).to_contain_text(f"Mirrored on p{mirror}")
-        expect(card).to_contain_text(re.compile(f"If p{home} dies: back in about .*, loses no synced write"))
-        look(page, "mirrored")
-        go_to(page, "shop", "Backups")
-        expect(page.locator("#protection")).to_contain_text("Automatic, to a mirror that is in sync")
-        go_to(page, "shop", "Overview")
-        expect(page.locator("#mirror dd")).to_contain_text(["Mirrored, since", f"p{home}", f"p{mirror}", "GiB on each host"])
-        look(page, "mirrored-project")
-        hosts.cut = time.monotonic()
-        hosts.lose(home)
-        expect(page.locator("#mirror dd")).to_contain_text(["Mirrored, since", f"p{mirror}", f"p{third}"])
-        look(page, "mirrored-after-failover")
-
-    with Receiver(hosts) as receiver:
-        hosts.browse(third, watch_the_cut)
-        message = receiver.message(0)
-        news = f"shop has failed over from p{home} to p{mirror} at"
-        says(message["text"], f"Event: {news}", "and has lost no synced write", f"p{home} does not respond")
-        same(codes(message["begun"]), {"failed-over", "nodes-away"})
-        same(shop.type("events").count(news), 1)
-        same(hosts.metric("failovers_total", 'trigger="automatic"'), {mirror: 1, third: 0})
-        hosts.until_metrics(in_sync=1, failover_wanted=1, failover_ready=0)
-        eventually(lambda: shop.view("ls shop")["standby"] == f"p{third}")
-        says(shop.type("project inspect"), f"on p{home}, for at most", f"the old image goes once p{home} responds")
-
-        hosts.heal()
-        end = receiver.message(1)
-        same((end["begun"], codes(end["ended"])), ([], {"nodes-away"}))
-    hosts.until_idle("shop")
-    shop.type("point create shop")
-    eventually(lambda: not hosts.copies_on(home))
-    return f"the message came {receiver.requests[0].at - hosts.cut:.0f} s after the cut:\n{message['text']}"
-
-
 def check_dead_mirror_gives_one_message(hosts):
     shop = shop_with(hosts, AUTOMATIC)
     mirror = shop.mirror()
@@ -197,11 +154,55 @@ def check_dead_mirror_gives_one_message(hosts):
         hosts.browse(third, see_the_remedy)
         message = receiver.message(0)
         says(message["text"], "Problem: shop is not mirrored since", f"p{mirror} is silent")
-        same(codes(message["begun"]) - {"failed-over"}, {"not-mirrored", "nodes-away"})
+        same(codes(message["begun"]), {"not-mirrored", "nodes-away"})
         hosts.heal()
         end = receiver.message(1)
         same((end["begun"], codes(end["ended"])), ([], {"not-mirrored", "nodes-away"}))
     return message["text"]
+
+
+def check_power_cut_gives_one_message_and_shows_everywhere(hosts):
+    shop = shop_with(hosts, AUTOMATIC)
+    home, mirror, third = shop.home(), shop.mirror(), bystander(hosts)
+    same(hosts.metric("catch_up_ratio"), {home: 1})
+    same(hosts.metric("image_bytes"), dict.fromkeys((home, mirror), shop.mirror_view()["size_bytes"]))
+    same(hosts.metric("image_cannot_grow"), {home: 0, mirror: 0})
+
+    def watch_the_cut(page):
+        card = page.locator(".project[data-key=shop]")
+        expect(card).to_contain_text(f"Mirrored on p{mirror}")
+        expect(card).to_contain_text(re.compile(f"If p{home} dies: back in about .*, loses no synced write"))
+        look(page, "mirrored")
+        go_to(page, "shop", "Backups")
+        expect(page.locator("#protection")).to_contain_text("Automatic, to a mirror that is in sync")
+        go_to(page, "shop", "Overview")
+        expect(page.locator("#mirror dd")).to_contain_text(["Mirrored, since", f"p{home}", f"p{mirror}", "GiB on each host"])
+        look(page, "mirrored-project")
+        hosts.cut = time.monotonic()
+        hosts.lose(home)
+        expect(page.locator("#mirror dd")).to_contain_text(["Mirrored, since", f"p{mirror}", f"p{third}"])
+        expect(page.locator(".safety")).to_contain_text(f"If p{mirror} dies: down until you act, loses no synced write")
+        look(page, "mirrored-after-failover")
+
+    with Receiver(hosts) as receiver:
+        hosts.browse(third, watch_the_cut)
+        message = receiver.message(0)
+        news = f"shop has failed over from p{home} to p{mirror} at"
+        says(message["text"], f"Event: {news}", "and has lost no synced write", f"not responding: p{home}")
+        same(codes(message["begun"]), {"failed-over", "nodes-away"})
+        same(shop.type("events").count(news), 1)
+        same(hosts.metric("failovers_total", 'trigger="automatic"'), {mirror: 1, third: 0})
+        hosts.until_metrics(in_sync=1, failover_wanted=1, failover_ready=0)
+        eventually(lambda: shop.view("ls shop")["standby"] == f"p{third}")
+        says(shop.type("project inspect"), f"on p{home}, for at most", f"the old image goes once p{home} responds")
+
+        hosts.heal()
+        end = receiver.message(1)
+        same((end["begun"], codes(end["ended"])), ([], {"nodes-away"}))
+    hosts.until_idle("shop")
+    shop.type("point create shop")
+    eventually(lambda: not hosts.copies_on(home))
+    return f"the message came {receiver.requests[0].at - hosts.cut:.0f} s after the cut:\n{message['text']}"
 
 
 def check_catch_up_has_a_bar(hosts):
@@ -262,6 +263,5 @@ def check_mirror_in_place_of_backups_is_protection(hosts):
     shop = shop_with(hosts, AUTOMATIC | {"backup": False})
     said = shop.type("status")
     assert "not protected" not in said, said
-    with stalled(*hosts.keepers(shop.mirror())), stalled(shop.copy_on(shop.mirror()).server()):
-        shop.type("exec app busybox dd if=/dev/zero of=/uploads/unmirrored bs=1k count=1 conv=fsync")
-        eventually(lambda: "not protected" in shop.attempt("status").stdout)
+    hosts.lose(shop.mirror())
+    eventually(lambda: "since its backups were turned off" in shop.attempt("status").stdout)

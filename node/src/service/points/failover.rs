@@ -8,7 +8,8 @@ use longshore_model::access::Permission;
 use longshore_model::control::{Command, LeaseCommand};
 use longshore_model::operations::SessionId;
 use longshore_model::sessions::{
-    DataJob, FailoverChange, NO_LOSS_MS, Session, SessionChange, SessionInfo, Step, Task, Wait, is_idle_epoch,
+    DataJob, FailoverChange, MirroredImage, NO_LOSS_MS, Session, SessionChange, SessionInfo, Step, Task,
+    Wait, is_idle_epoch,
 };
 
 use crate::points::Duty;
@@ -139,9 +140,14 @@ impl NodeApi {
         }
 
         let session = &info.session;
-        let is_in_sync = session.whole_image(&Vec::from_iter(&info.runs)).is_some_and(|it| it.record.in_sync);
+        // Each change of the mode takes a mirror out of sync for a moment.
+        let is_near = |image: &MirroredImage| {
+            let is_recent = info.now.0 < image.since.0 + ARMED_WITHIN.as_millis() as u64;
+            image.mirror().is_some() && (image.record.in_sync || is_recent)
+        };
+        let has_mirror = session.whole_image(&Vec::from_iter(&info.runs)).is_some_and(is_near);
         let could_fail_over = self.work.points.leases().could_fail_over(&session.name, home);
-        if session.failover.is_none() && is_in_sync && could_fail_over {
+        if session.failover.is_none() && has_mirror && could_fail_over {
             let armed = Box::pin(self.arm_mirror(&session.name, home));
             let _ = Runtime::timeout(ARMED_WITHIN, armed).await;
         }
@@ -150,12 +156,12 @@ impl NodeApi {
     /// Has the home give its image the automatic mode, and waits until the mirror could take over.
     /// Otherwise the reply would say that it cannot, until the leader's next rare reminder.
     async fn arm_mirror(&self, name: &SessionId, home: NodeId) {
-        self.work.points.remind(home, name, Duty::Mirror);
         while let Ok(Some(SessionInfo { session, runs, .. })) = self.session(name, false).await {
             let has_mirror = session.lossless_mirror(&Vec::from_iter(&runs)).is_some();
             if session.failover.is_none() || (has_mirror && session.epoch_at(home).is_some()) {
                 return;
             }
+            self.work.points.remind(home, name, Duty::Mirror);
             Runtime::sleep(ARMED_POLL).await;
         }
     }
