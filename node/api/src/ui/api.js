@@ -47,10 +47,16 @@ export function latest(path, periodMs) {
   return answer;
 }
 
+/** The next draw asks again, unless a request is under way. */
+export function expireAnswer(path) {
+  const answer = answers.get(path);
+  if (answer?.dueAt < Infinity) answer.dueAt = 0;
+}
+
 /** After a change. Forecasts and charts are costly, and keep their pace. */
 export function expireAnswers(project) {
-  for (const [path, answer] of answers) {
-    if (path.split("/")[1] === project && !path.includes("/usage") && answer.dueAt < Infinity) answer.dueAt = 0;
+  for (const path of answers.keys()) {
+    if (path.split("/")[1] === project && !path.includes("/usage")) expireAnswer(path);
   }
 }
 

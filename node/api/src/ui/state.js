@@ -1,10 +1,14 @@
 // What the overview says about a project, in words.
 
-import { latest } from "./api.js";
-import { atMost, capital, count, span } from "./words.js";
+import { expireAnswer, latest } from "./api.js";
+import { atMost, capital, count, date, span } from "./words.js";
 
 /** The node asks all groups and hosts for it. */
 const FORECAST_PERIOD_MS = 15000;
+const FORECASTS = "what-if?brief=true";
+
+/** The states of the mirrors when the forecasts were last drawn. */
+let forecastMirrors;
 
 export const awayHosts = (page) => page.hosts.filter((host) => host.state[0] === "failed").map((host) => host.name);
 export const sessionOf = (page, project) => page.sessions.find((session) => session.name === project.name);
@@ -59,14 +63,24 @@ export function backupState(page, project) {
 }
 
 /** A text and its tone. */
-export function mirrorState({ state, summary, pending }) {
-  const tones = { mirrored: "good", home_silent: "bad", home_in_doubt: "bad" };
-  return [capital(summary), tones[state] ?? (pending ? "active" : "warning")];
+export function mirrorState({ state, summary, pending, mirror, whole_until_ms }) {
+  if (state === "mirrored") return [capital(summary), "good"];
+  if (state === "home_silent" && whole_until_ms) return [`Its mirror on ${mirror} has every write until ${date(whole_until_ms)}`, "warning"];
+  // These begin with the name of a host.
+  if (["home_silent", "home_in_doubt"].includes(state)) return [summary, "bad"];
+  return [capital(summary), pending ? "active" : "warning"];
+}
+
+/** A forecast from before the change of a mirror would contradict the mirror's line. */
+function renewForecastsAfter(page) {
+  const states = page.mirrors?.map((mirror) => mirror.state).join();
+  if (states !== forecastMirrors) expireAnswer(FORECASTS);
+  forecastMirrors = states;
 }
 
 /** What the death of each host would do, by its name. */
 export function forecasts() {
-  const all = latest("what-if?brief=true", FORECAST_PERIOD_MS).value?.forecasts ?? [];
+  const all = latest(FORECASTS, FORECAST_PERIOD_MS).value?.forecasts ?? [];
   return new Map(all.filter((forecast) => !forecast.zone).map((forecast) => [forecast.hosts[0], forecast]));
 }
 
@@ -94,6 +108,7 @@ export function costOfHost({ projects, findings, lost_groups, verdict }) {
 
 /** A text and its tone, for the death of the project's host. Nothing if that is unknown. */
 export function costForProject(page, project) {
+  renewForecastsAfter(page);
   const away = awayHosts(page);
   const host = project.host ?? hostsOf(project)[0];
   const fate = !away.includes(host) && forecasts().get(host)?.projects.find((it) => it.name === project.name);
