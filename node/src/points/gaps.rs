@@ -414,8 +414,13 @@ impl Points {
             (None, None) => (examined.freshness(), Self::NO_WAY_BACK.to_owned()),
         };
 
+        let former_home = session.filter(|session| session.lossless_mirror(runs).is_none());
+        let former_home = former_home.and_then(|session| self.offer_of_the_former_home(session));
+        let former_home = former_home.map_or_else(String::new, |offer| format!("; {offer}"));
+
+        let state = format!("{mirror}{points}{former_home}{hindrance}");
         Finding {
-            what: host_loss::host_is_away(&self.name(home), trouble, &format!("{mirror}{points}{hindrance}")),
+            what: host_loss::host_is_away(&self.name(home), trouble, &state),
             hint,
             is_failure: session.is_some_and(|it| it.policy.is_some() || it.mirror_setting().is_some()),
         }

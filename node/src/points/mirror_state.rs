@@ -46,6 +46,8 @@ pub(crate) struct MirrorFacts {
     pub(crate) unchanged_ms: u64,
     /// The id and the time of the newest point that a node which responds has.
     pub(crate) point: Option<(PointId, u64)>,
+    /// What the home before the last one still has, in words, if that is later than the point.
+    pub(crate) former_home: Option<String>,
 }
 
 impl MirrorFacts {
@@ -73,6 +75,7 @@ impl MirrorFacts {
             failure: failure.filter(|_| needs_conversion),
             unchanged_ms: now.0.saturating_sub(image.map_or(session.changed, |image| image.since).0),
             point: point.map(|point| (point.id, point.unix_ms)),
+            former_home: None,
         }
     }
 
@@ -374,7 +377,10 @@ impl Situation {
             Some((_, unix_ms)) => format!("the newest backup is {} old", age(unix_ms)),
             None => "no host that responds has a backup".to_owned(),
         };
-        format!("{}; {point}", mirror.unwrap_or_else(|why| why))
+        match (mirror, &self.facts.former_home) {
+            (Err(why), Some(former_home)) => format!("{why}; {point}; {former_home}"),
+            (Ok(mirror) | Err(mirror), _) => format!("{mirror}; {point}"),
+        }
     }
 
     /// The command that goes on with the newest of these offers.
@@ -470,6 +476,7 @@ mod tests {
             failure: None,
             unchanged_ms: 60_000,
             point: Some(("pt-1-2".parse().unwrap(), NOON_MS - 600_000)),
+            former_home: None,
         };
         let host =
             |node, name: &str, copy| Some(Host { node, name: name.into(), answer: Answer::Copy(copy) });

@@ -32,7 +32,8 @@ const PROBING_MAX: Duration = Duration::from_millis(300);
 impl Points {
     /// `runs`: those of the session that have volumes.
     pub(crate) fn mirror_facts(&self, session: &Session, runs: &[&Kept], now: LogTime) -> MirrorFacts {
-        MirrorFacts::of(session, runs, session.point_on(|node| self.responds(node)), now)
+        let facts = MirrorFacts::of(session, runs, session.point_on(|node| self.responds(node)), now);
+        MirrorFacts { former_home: self.offer_of_the_former_home(session), ..facts }
     }
 
     /// The sessions with a mirror, or the wish for one, in this node's replicas of these groups.

@@ -159,6 +159,7 @@ fn check_mirrors(records: &mut Records) {
         failure: Some("failure".into()),
         unchanged_ms: 529,
         point: Some(("pt-5-30".parse().unwrap(), 531)),
+        former_home: Some("former".into()),
     };
     records.check_standard(vec![("mirror-facts-reply", facts)]);
 }

@@ -44,6 +44,24 @@ impl Points {
         image.mirror().filter(|node| self.responds(*node) && image.fault_of(*node).is_none())
     }
 
+    /// Says that the home before the last one has later data than all points, and how to use it.
+    /// That helps if the present home is lost before it has a mirror or a point.
+    pub(super) fn offer_of_the_former_home(&self, session: &Session) -> Option<String> {
+        let generation = session.generation_before_the_promotion()?;
+        let node = generation.home.filter(|node| self.responds(*node))?;
+        let point = session.point_on(|node| self.responds(node));
+        if point.map(|point| point.unix_ms) >= generation.replaced_ms {
+            return None;
+        }
+        Some(format!(
+            "{} has every write from before the project left it: `longshore point create {} --generation {}` \
+             prints a backup with those, for the failover's `--point`",
+            self.name(node),
+            session.name,
+            generation.number
+        ))
+    }
+
     /// The command that brings a session up on another host. `runs`: those with volumes. `None`: no
     /// node that responds has a point of it, or its mirror.
     pub(crate) fn way_back(&self, session: &Session, runs: &[&Kept]) -> Option<WayBack> {

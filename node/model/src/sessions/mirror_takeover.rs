@@ -6,7 +6,7 @@ use longshore_core::machine::LogTime;
 
 use super::job::{DataJob, EndedJob, Task};
 use super::mirror::{CopyFaultKind, MirroredImage};
-use super::record::{AutoFailover, Session};
+use super::record::{AutoFailover, RetainedGeneration, Session};
 use crate::operations::Kept;
 
 /// The `max_loss` of a project that has only `mirror: true`. No point is ever that recent.
@@ -68,6 +68,19 @@ impl Session {
         };
         let mirror = self.whole_image(runs)?.mirror_in_sync()?;
         (self.mirror_setting().is_some() && !has_failed_on(mirror)).then_some(mirror)
+    }
+
+    /// The generation that the promotion of a mirror has left on the former home, if that
+    /// promotion was the last switch.
+    pub fn generation_before_the_promotion(&self) -> Option<&RetainedGeneration> {
+        let start = self.generations.start.as_ref().filter(|start| start.is_lossless_promotion())?;
+        let is_in_an_image = |generation: &RetainedGeneration, node| {
+            generation.volumes.values().any(|volume| self.image_with(node, volume).is_some())
+        };
+        self.generations.retained.iter().rfind(|generation| {
+            generation.replaced_ms == Some(start.unix_ms)
+                && generation.home.is_some_and(|node| is_in_an_image(generation, node))
+        })
     }
 
     /// Whether an image has become [spare](MirroredImage::is_spare) after `time`. It takes up its
