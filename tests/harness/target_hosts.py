@@ -66,9 +66,12 @@ class TargetHosts(ImageHosts):
         self.set_registry(is_up=False)
         self.cut_power()
         for number in self.numbers:
-            for folder in (self.folder / str(number), self.host_folder(number) / "data"):
+            node = self.folder / str(number)
+            for folder in (node.resolve(), self.host_folder(number) / "data"):
                 # The engine's own folder is a mount point.
                 shutil.rmtree(folder, ignore_errors=True)
+            if node.is_symlink():
+                node.resolve().mkdir(0o700)
             self.run(SCRIPTS / "docker-hosts", "start", f"host-{number}", "--dir", self.folder / "h")
             self.isolate(number)
             assert not self.docker(number, "images", "--quiet") + self.docker(number, "volume", "ls", "--quiet")
@@ -95,8 +98,8 @@ class TargetHosts(ImageHosts):
 
 
 @contextlib.contextmanager
-def target_hosts(longshore: str, engines: Sequence[str]) -> Iterator[TargetHosts]:
-    with running_hosts(longshore, len(engines), 0, TargetHosts, engines) as hosts:
+def target_hosts(longshore: str, engines: Sequence[str], disk_gib: int = 0) -> Iterator[TargetHosts]:
+    with running_hosts(longshore, len(engines), disk_gib, TargetHosts, engines) as hosts:
         assert isinstance(hosts, TargetHosts)
         # It listens beside the registry, where all hosts reach it.
         with ObjectStore(hosts.registry.split(":")[0], hosts.folder) as hosts.store:

@@ -95,6 +95,12 @@ class Blueprint:
     # How long a start takes on the data of the first backup.
     journal_s: int = 0
     state: dict = field(default_factory=dict)
+    # Its top-level `x-longshore`.
+    settings: dict = field(default_factory=dict)
+
+    @property
+    def is_mirrored(self):
+        return "mirror" in self.settings
 
     def mounts_of(self, kinds):
         return list({mount.target: mount for service in self.services for mount in service.mounts_of(kinds)}.values())
@@ -114,6 +120,8 @@ class ComposeFile:
         self.folder = folder
         self.paths = paths
         self.top = {"name": blueprint.name, "volumes": {}, "secrets": {}, "configs": {}}
+        if blueprint.settings:
+            self.top["x-longshore"] = blueprint.settings
 
     def write(self, version):
         self.folder.mkdir(exist_ok=True)

@@ -13,6 +13,8 @@ KIB = 1 << 10
 # Longer than the minute that a container has without `start_period`.
 JOURNAL_S = 65
 PATIENT_CHECK = {"interval": "60s", "start_period": "5m", "start_interval": "60s"}
+MIRRORED_SHARE = 0.25
+MIRRORS = ({"mirror": True}, {"mirror": True, "failover": {"wait": "20s"}}, {"mirror": True, "failover": "manual"})
 # The methods of `Sequence`, with their weights.
 STEPS = {
     "backup": 2,
@@ -66,6 +68,11 @@ def script(fleet_seed, number):
         EXTREMES[fleet_seed % len(EXTREMES)](blueprint)
         first, last = 0, len(planned)
         steps = ["restore", "move"]
+
+    # A generator of its own, so that the line changes nothing else about a seed's project.
+    mirroring = random.Random(f"{seed} mirrored")
+    if mirroring.random() < MIRRORED_SHARE:
+        blueprint.settings = mirroring.choice(MIRRORS)
 
     rounds = {it: [] for it in range(first, last + 1)}
     for step, place in zip(steps, sorted(chance.choices(list(rounds), k=len(steps))), strict=True):

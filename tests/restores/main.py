@@ -17,8 +17,9 @@ def main(longshore, name, engines, *chosen):
     from checks import run_checks
     from target_hosts import target_hosts
 
-    with target_hosts(longshore, engines.split(",")) as hosts:
-        run_checks(importlib.import_module(name), hosts, chosen)
+    suite = importlib.import_module(name)
+    with target_hosts(longshore, engines.split(","), getattr(suite, "DISK_GIB", 0)) as hosts:
+        run_checks(suite, hosts, chosen)
 
 
 main(*sys.argv[1:])

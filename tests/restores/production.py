@@ -92,6 +92,7 @@ class Production:
             self.hosts.docker(self.first_host, "volume", "create", f"{self.name}-{mount.source}")
         self.write_file()
         self.type(f"up --on p{self.first_host}")
+        self.until_mirrored()
         self.verify()
         self.write()
 
@@ -100,6 +101,19 @@ class Production:
 
     def until_idle(self):
         eventually(lambda: not any(job["running"] for job in self.session()["jobs"]), 300)
+
+    def mirror_view(self):
+        return self.hosts.ask_node(f"/v1/sessions/{self.name}/mirror")
+
+    def until_mirrored(self):
+        """If its file asks for that. A conversion restarts containers."""
+        if not self.blueprint.is_mirrored:
+            return
+        try:
+            eventually(lambda: self.mirror_view().get("state") == "mirrored", 300)
+        except AssertionError as error:
+            raise AssertionError(f"it is not mirrored: {self.mirror_view()}") from error
+        self.until_idle()
 
     def take_point(self, options=""):
         point = self.point_named_in(self.type(f"point create {self.name} {options}"))

@@ -31,6 +31,7 @@ class Sequence(Production):
         # A failure shows all commands, and the output of its own step. The fleet's commands.log has the rest.
         self.transcript = [line for line in self.transcript if not line.startswith(" ")] + [f"# {name}"]
         getattr(self, name)(*arguments)
+        self.until_mirrored()
         self.verify()
         self.write()
         self.done.append(name)
@@ -44,8 +45,9 @@ class Sequence(Production):
         self.type(f"project set {self.name} --drill 0s")
         for key, value in state.items():
             self.type(f"project set {self.name} {key}={value}")
-        # A host reports the first write to a folder a moment later.
-        eventually(self.gaps)
+        # A host reports the first write to a folder a moment later. A mirror leaves no other gap.
+        if not self.blueprint.is_mirrored or self.blueprint.mounts_of(["unmarked path"]):
+            eventually(self.gaps)
         self.protect()
         if self.blueprint.journal_s:
             self.beside_the_data(".journal").write_text(str(self.blueprint.journal_s))
@@ -62,6 +64,7 @@ class Sequence(Production):
         def open_hints():
             """None while the hints that were followed have yet to take effect."""
             self.until_idle()
+            self.until_mirrored()
             gaps = self.gaps()
             new = [gap for gap in gaps if gap["hint"] not in followed]
             return {"new": new} if new or not gaps else None
@@ -105,6 +108,9 @@ class Sequence(Production):
         """Runs a command that replaces the volumes, while a client writes. `expected` turns its output into the new content."""
         old = {it["Id"][:12] for _, it in self.listed(self.name)}
         began = time.time()
+        if self.blueprint.is_mirrored:
+            # Each conversion has begun a generation.
+            self.generation = self.present_generation()
         with self.client() as acknowledged:
             printed = self.insist(line)
         self.enter(write for write, container in acknowledged.items() if container in old)
@@ -183,7 +189,8 @@ class Sequence(Production):
             self.write()
         typed = time.time()
         number = self.chance.choice(list(self.retained))
-        option = "" if number == list(self.retained)[-1] else f"--to {number}"
+        is_default = number == list(self.retained)[-1] and not self.blueprint.is_mirrored
+        option = "" if is_default else f"--to {number}"
         content = self.retained.pop(number)
 
         def expected(announced):
@@ -195,7 +202,11 @@ class Sequence(Production):
     def move(self):
         home = self.front().host
         target = self.chance.choice([host for host in self.hosts.numbers if host != home])
+        is_swap = self.blueprint.is_mirrored and self.mirror_view()["mirror"] == f"p{target}"
         self.switch(f"project move {self.name} --to p{target}", lambda _: self.ledger.present)
+        if is_swap:
+            # The old image makes room for the new mirror.
+            self.retained.popitem()
         same({container.host for container in self.containers().values()}, {target})
 
     def drill(self):
@@ -219,9 +230,9 @@ class Sequence(Production):
         self.up()
 
     def down_and_restore(self):
-        replaced = self.generation
         self.down()
         self.restore()
+        replaced = list(self.retained)[-1]
         # No services ran on the replaced volumes, so an undo starts those of the point.
         self.retained[replaced] = dataclasses.replace(self.retained[replaced], version=self.ledger.present.version)
 
@@ -236,6 +247,10 @@ class Sequence(Production):
         if not volumes:
             return self.down_and_restore()
         self.down()
+        if self.blueprint.is_mirrored:
+            # The engine's volumes only lead to the folders in the image.
+            self.hosts.docker(home, "volume", "rm", *volumes)
+            return self.up()
         self.type(f"project set {self.name} --points every={KEEP_S}s,keep={KEEP_S}s")
         self.hosts.docker(home, "volume", "rm", *volumes)
         eventually(lambda: self.session()["newest"]["age_ms"] > 1000 * KEEP_S)
@@ -286,6 +301,10 @@ class Sequence(Production):
     def prepare_for(self, disaster):
         self.protect()
         self.home = self.front().host
+        if self.blueprint.is_mirrored:
+            self.hosts.run("sync", "--file-system", self.beside_the_data(""))
+        if self.fails_over_by_itself():
+            eventually(lambda: self.session()["failover"]["guarded"])
         if not disaster.victim:
             self.type(f"target copy {self.name}")
             self.copied = self.session()["newest"]
@@ -297,11 +316,27 @@ class Sequence(Production):
         # A failover repeats the deploys since its point.
         self.return_to_point(f"{eventually(hints)[0]} --yes", version=self.ledger.present.version)
 
+    def fails_over_by_itself(self):
+        return self.blueprint.is_mirrored and self.blueprint.settings.get("failover") != "manual"
+
+    def take_over(self):
+        """Its mirror does, with every write."""
+        if not self.fails_over_by_itself():
+            eventually(lambda: self.mirror_view().get("whole_until_ms"))
+            [command] = hinted_commands(self.mirror_view()["hint"])
+            return self.switch(f"{command} --yes", lambda _: self.ledger.present)
+        eventually(lambda: self.listed(self.name), 300)
+        self.until_idle()
+        self.until_ready()
+        self.ledger.switch(self.front().started, self.ledger.present)
+        self.verify_order(0)
+
     def rebuild(self, printed):
         self.transcript += re.findall(rf"^.*\b{self.name}\b.*", printed, re.MULTILINE)
         named = re.search(rf"^{self.name} is back, as of (\S+)", printed, re.MULTILINE)
         assert named, "the rebuild has not brought it back"
         same(datetime.fromisoformat(named[1]).timestamp(), self.copied["taken_at_ms"] // 1000)
+        self.until_mirrored()
         self.ledger.switch(self.front().started, self.ledger.content_of(self.copied))
         self.verify_order(0)
         self.points.clear()

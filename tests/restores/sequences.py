@@ -2,6 +2,7 @@
 
 - What `status` has called protected returns with every marker.
 - No acknowledged write is gone, unless the command has named that loss before its first step.
+- A mirrored project is mirrored again after each step, and its failover loses no synced write.
 - A drill or a copy changes no byte of production.
 
 LONGSHORE_SEQUENCES=7 runs all sequences of the seed 7, and LONGSHORE_SEQUENCES=7:3,5 two of them.
@@ -23,6 +24,8 @@ from checks import eventually
 # Those of `scripts/test all`: small projects with a move, restores, an undo, drills and failovers.
 USUAL = "2:7,12,19"
 AT_ONCE = 6
+# Each image of a mirrored project reserves 2.3 GiB, which costs nothing on a sparse disk.
+DISK_GIB = 256 if "LONGSHORE_SEQUENCES" in os.environ else 0
 
 
 def is_completed_job(container):
@@ -74,7 +77,10 @@ class Run:
 
     def cut_power(self, sequences, victim):
         self.hosts.lose(victim)
-        self.each(sequences, lambda it: it.step("failover") if it.home == victim else it.verify())
+        self.each(
+            sequences,
+            lambda it: it.step("take_over" if it.blueprint.is_mirrored else "failover") if it.home == victim else it.verify(),
+        )
         self.hosts.power_on(victim)
         self.hosts.until_all_are_alive()
         eventually(lambda: all(map(is_completed_job, self.hosts.ask_engine(victim, "/containers/json?all=1"))), 180)
