@@ -47,7 +47,9 @@ def status_with(hosts, *parts):
 
 
 def hint_in(status, words):
-    return next(command for command in commands_in(status) if words in command)
+    """A command stands in backquotes, or alone on its line."""
+    commands = commands_in(status) + re.findall(r"^ +longshore (.*)$", status, re.MULTILINE)
+    return next(command for command in commands if words in command)
 
 
 def require_waiting(project):
@@ -84,7 +86,7 @@ def check_home_dies_during_a_catch_up(hosts):
             hosts.lose(HOME)
 
         require_waiting(project)
-        return_to_the_backup(hosts, project, status_with(hosts, "has not finished catching up", f"bring p{HOME} back"))
+        return_to_the_backup(hosts, project, status_with(hosts, "has not finished catching up", f"Bring p{HOME} back"))
 
 
 def is_failing_over(hosts, project):
@@ -105,7 +107,6 @@ def check_new_home_dies_during_the_failover(hosts):
                 for number in homes if is_old_home_first else reversed(homes):
                     hosts.bring_back(number)
                     hosts.until_alive(len(hosts.alive()))
-                    hosts.note(hosts.attempt_on(number, "status").stdout)
                     if number == homes[1]:
                         project.until_written()
             project.until_guarded()
@@ -135,7 +136,7 @@ def check_old_home_returns_before_the_new_one(hosts):
         hosts.bring_back(HOME)
         hosts.until_alive(2)
         require_waiting(project)
-        hosts.note(status_with(hosts, f"bring p{new_home} back", "--point"))
+        status_with(hosts, f"Bring p{new_home} back", "--point")
 
         hosts.bring_back(new_home)
         with project.losing_nothing():
@@ -167,7 +168,7 @@ def flip_bit(hosts, project, number):
 def compare_copies(hosts, project):
     """As the fleet does each week. Returns the status that names the difference."""
     project.type("project mirror --check")
-    return status_with(hosts, "differs from the other copy")
+    return status_with(hosts, "differs from the other copy", "--renew")
 
 
 def contract(hosts, project):
@@ -189,7 +190,6 @@ def check_bit_flips_in_the_home(hosts):
     with guarded_project(hosts, "flipped-home") as project:
         flip_bit(hosts, project, HOME)
         status = compare_copies(hosts, project)
-        hosts.note(status)
         [backup, *_] = json.loads(project.type(f"{hint_in(status, 'point ls')} --format json"))
         later = project.writes(since=project.backed_up)
         project.type(f"restore {backup['id']} --yes")
@@ -205,7 +205,7 @@ def check_bit_flips_in_the_mirror_and_the_home_dies(hosts):
         project.write_some()
         hosts.lose(HOME)
         require_waiting(project)
-        return_to_the_backup(hosts, project, status_with(hosts, "cannot be used", f"bring p{HOME} back"))
+        return_to_the_backup(hosts, project, status_with(hosts, "cannot be used", f"Bring p{HOME} back"))
 
 
 def check_home_dies_before_a_flipped_bit_is_found(hosts):

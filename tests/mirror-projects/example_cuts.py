@@ -160,7 +160,8 @@ def check_no_row_is_lost_and_nothing_runs_twice(hosts):
             examples.judge_writers()
             if number % CUTS_BETWEEN_READS == 0:
                 examples.judge_rows()
-                examples.say(f"  {len(examples.violations)} violations so far; {dict(examples.counts)}")
+                rows = sum(it.ended < math.inf and not it.error for it in examples.history.requests)
+                examples.say(f"  {rows} rows and {len(examples.violations)} violations so far; {dict(examples.counts)}")
         examples.until_guarded()
         examples.judge_writers()
         examples.judge_rows()
