@@ -23,7 +23,7 @@ pub(crate) const PROJECT: Table = &[
     (
         "failover",
         About(
-            "What happens when the host dies. A single value stands for `without_data`, and `manual` also holds for a mirror",
+            "What happens when the host dies. A single value stands for `without_data`, but `manual` beside a mirror concerns only the mirror",
             &TextOr(&Keys(FAILOVER)),
         ),
     ),

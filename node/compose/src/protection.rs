@@ -151,6 +151,12 @@ fn offsite(node: &Node) -> Result<Offsite> {
 
 /// When the containers without data leave a silent host.
 pub(crate) fn failover_without_data(model: &Node) -> Result<Failover> {
+    // Beside a mirror, `manual` asks for `project failover`. That must bring back all services, so
+    // those without data must not wait for `node rm`.
+    let protection = protection(model)?;
+    if protection.is_mirrored && protection.has_manual_failover {
+        return Ok(Failover::Auto);
+    }
     let plain = model.find("x-longshore.failover").filter(|node| node.is_text());
     let node = plain.or(model.find("x-longshore.failover.without_data"));
     Ok(node.map(|node| node.parse(failover)).transpose()?.unwrap_or_default())
@@ -174,7 +180,7 @@ pub(crate) fn protection(model: &Node) -> Result<Protection> {
         wait_ms: failover.parsed("wait", milliseconds)?,
         is_warm: failover.parsed("standby", is_warm)?,
         has_plain_failover: failover.is_text(),
-        has_manual_failover: failover.is_text() && failover_without_data(model)? == Failover::Manual,
+        has_manual_failover: failover.is_text() && failover.parse(self::failover)? == Failover::Manual,
         is_mirrored: is_mirrored(all.entry("mirror"))?,
         mirror_bytes: all.get("mirror").unwrap_or(&absent).parsed("size", mirror_size)?,
         ttl_ms: all.parsed("ttl", milliseconds)?,

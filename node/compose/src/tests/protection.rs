@@ -76,6 +76,13 @@ fn only_the_single_value_manual_keeps_a_mirror_from_taking_over() {
 }
 
 #[test]
+fn manual_beside_a_mirror_lets_services_without_data_follow_the_failover() {
+    let failover_of = |extension| with(extension).load().unwrap().failover;
+    assert_eq!(failover_of("{mirror: true, failover: manual}"), Failover::Auto);
+    assert_eq!(failover_of("{mirror: false, failover: manual}"), Failover::Manual);
+}
+
+#[test]
 fn mistakes_in_mirror_are_refused_with_what_to_write() {
     let cases = [
         ("{mirror: 1}", "x-longshore.mirror: \"1\" is neither true nor false"),
