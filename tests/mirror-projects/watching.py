@@ -216,6 +216,7 @@ def check_catch_up_has_a_bar(hosts):
             shop.type("project mirror --renew --yes")
             expect(line).to_contain_text(re.compile(r"Catching up, \d+ %"))
             expect(line.locator(".bar")).to_be_visible()
+            expect(page.locator(".project[data-key=shop]")).to_contain_text("down until you act, loses up to")
             look(page, "catching-up")
             eventually(lambda: 0 < hosts.metric("catch_up_ratio").get(shop.home(), 0) < 1)
         expect(line).to_contain_text("Mirrored on")
