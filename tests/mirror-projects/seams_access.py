@@ -63,7 +63,7 @@ def set_the_line(hosts, settings, verb):
     with shop.losing_nothing():
         type_as(hosts, "shopkeeper", "up")
         shop.until("mirrored" if settings else "off")
-    until_audited(hosts, "shopkeeper", verb, "mirror")
+    until_audited(hosts, "shopkeeper", f"mirror/{verb}")
 
 
 def check_adding_the_line_needs_restore(hosts):
@@ -98,8 +98,8 @@ def check_permitted_actions_are_audited(hosts):
             says(type_as(hosts, user, "project mirror shop --trust --yes", code=1), "not in doubt")
             type_as(hosts, user, "project mirror shop --check")
             type_as(hosts, user, "project mirror shop --renew --yes")
-            until_audited(hosts, user, "check", "mirror")
-            until_audited(hosts, user, "renew", "mirror")
+            until_audited(hosts, user, "mirror/check")
+            until_audited(hosts, user, "mirror/renew")
         shop.until_guarded()
         mirror = shop.mirror()
         type_as(hosts, "shopkeeper", "project failover shop --yes")

@@ -380,9 +380,9 @@ impl NodeApi {
         let Some(change @ SessionChange::Declare(new)) = &declared.change else { return Ok(()) };
         let verb = match before.session.mirror_setting() {
             None if new.settings.iter().any(|it| matches!(it, BackupSetting::Mirror(Some(_)))) => {
-                "add mirror"
+                "mirror/add"
             }
-            Some(_) if new.settings.contains(&BackupSetting::Mirror(None)) => "remove mirror",
+            Some(_) if new.settings.contains(&BackupSetting::Mirror(None)) => "mirror/remove",
             _ => "change",
         };
         self.change_session(&before.session.name, verb, change.clone()).await?;

@@ -68,7 +68,7 @@ impl NodeApi {
         let home = image.ok_or_else(|| refuse("it has no mirrored image"))?.home();
         let acted = self.work.points.act_on_mirror_at(home, name.clone(), action).await;
         acted.map_err(|failure| refuse(&failure.text))?;
-        self.record_in(&name, &format!("{verb} mirror")).await;
+        self.record_in(&name, &format!("mirror/{verb}")).await;
         self.mirror_view(&name).await
     }
 
