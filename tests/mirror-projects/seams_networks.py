@@ -29,8 +29,7 @@ class Neighbour(Project):
         return super().content() | {"networks": {"edge": {"external": True}}}
 
     def can_call(self, other):
-        call = f"exec app busybox wget -qO- -T 2 http://{other.name}/version"
-        return self.attempt(call).stdout == "1\n"
+        return self.attempt(f"exec app busybox timeout 2 busybox wget -qO- http://{other.name}/version").stdout == "1\n"
 
 
 def set_up(hosts):
@@ -80,6 +79,8 @@ def cut_power(hosts, *others):
         for name in projects:
             same((name, told[name]["comeback"], told[name]["hosts"]), (name, "by_itself", [f"p{mirror}"]))
             says(hosts.type(f"ls {name}"), f"If p{home} dies: {name} starts on p{mirror} after")
+        # One without data cannot be back before `shop`.
+        assert all(told[name]["down_ms"][0] >= told["shop"]["down_ms"][0] for name in projects), told
         cut = time.monotonic()
         hosts.lose(home)
         back = {}

@@ -67,23 +67,6 @@ def require_a_working_mirror(hosts):
     hosts.heal()
 
 
-def check_exported_backup_is_imported_and_restored(hosts):
-    shop = hosts.shop
-    moment = back_up_under_load(shop)
-    file = hosts.files / "shop.point"
-    shop.type(f"point export shop {file}")
-    shop.type("down --volumes --yes")
-    eventually(lambda: not any(map(hosts.copies_on, hosts.numbers)))
-    for point in shop.view("point ls shop"):
-        shop.type(f"point unpin {point['id']}")
-        shop.type(f"point rm {point['id']}")
-    shop.type(f"point import {file}")
-    [point] = shop.view("point ls shop")
-    shop.type(f"point restore {point['id']} --yes")
-    require_writes_until(shop, moment)
-    require_a_working_mirror(hosts)
-
-
 @contextlib.contextmanager
 def lost_fleet(hosts, target):
     """Yields the words for `rebuild`, and the time of the last backup. The fleet's snapshot knows only an earlier image."""
@@ -128,3 +111,20 @@ def check_fleet_is_rebuilt_on_one_host_and_grows(hosts):
                 hosts.join(number)
             shop.until_guarded()
         require_a_working_mirror(hosts)
+
+
+def check_exported_backup_is_imported_and_restored(hosts):
+    shop = hosts.shop
+    moment = back_up_under_load(shop)
+    file = hosts.files / "shop.point"
+    shop.type(f"point export shop {file}")
+    shop.type("down --volumes --yes")
+    eventually(lambda: not any(map(hosts.copies_on, hosts.numbers)))
+    for point in shop.view("point ls shop"):
+        shop.type(f"point pin --off {point['id']}")
+        shop.type(f"point rm {point['id']}")
+    shop.type(f"point import {file}")
+    [point] = shop.view("point ls shop")
+    shop.type(f"point restore {point['id']} --yes")
+    require_writes_until(shop, moment)
+    require_a_working_mirror(hosts)

@@ -1,7 +1,10 @@
-"""A fleet with one node of an older release. LONGSHORE_UPGRADE_FROM names its program: see `scripts/build-release`."""
+"""A fleet with one node of release 0.25.0.
+
+LONGSHORE_UPGRADE_FROM names that program: see `scripts/build-release`. Without it, the program under test runs with the formats
+of that release, which needs a build for tests.
+"""
 
 import os
-import subprocess
 
 from checks import eventually, same, says
 from compose_project import Project
@@ -9,15 +12,17 @@ from mirror_hosts import MirrorHosts
 
 HOSTS = 3
 OLD_HOST = 3
+OLD_VERSION = "0.25.0"
 
 
 class MixedHosts(MirrorHosts):
     """The older release founds the fleet. All hosts but one are then upgraded."""
 
     def form(self):
-        self.newer, self.longshore = (self.longshore, os.environ["LONGSHORE_UPGRADE_FROM"])
-        self.old_version = subprocess.check_output([self.longshore, "version"], text=True).split()[1]
+        self.newer, self.longshore = self.longshore, os.environ.get("LONGSHORE_UPGRADE_FROM", self.longshore)
+        self.settings["TEST_LONGSHORE_VERSION"] = OLD_VERSION
         super().form()
+        del self.settings["TEST_LONGSHORE_VERSION"]
 
     def upgrade_host(self, number):
         self.longshore = self.newer
@@ -47,10 +52,8 @@ def check_line_is_refused_with_the_name_of_the_old_node(hosts):
     shop.write_file()
     containers = hosts.containers()
     with shop.losing_nothing():
-        for asked in (1, OLD_HOST):
-            ended = shop.attempt("up", on=asked)
-            assert ended.returncode != 0, ended.stdout
-            says(ended.stderr, "mirror", f"p{OLD_HOST} ({hosts.old_version})")
+        says(shop.type("up", on=1, code=1), "cannot mirror shop", "0.30.0", f"upgrade p{OLD_HOST} ({OLD_VERSION})")
+        says(shop.type("up", on=OLD_HOST, code=1), "mirror", "0.30.0", "upgrade")
     same((hosts.containers(), [hosts.copies_on(number) for number in hosts.numbers]), (containers, [[]] * HOSTS))
 
 

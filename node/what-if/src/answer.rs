@@ -130,17 +130,26 @@ fn forecast(fleet: &Fleet, event: &Event, limits: &Limits, depth: Depth) -> Fore
     let (title, hosts, zone) = (event.title(fleet), fleet.names(situation.taken.clone()), event.zone.clone());
     let mut draft = Draft::of(Forecast { event: event.kind, title, hosts, zone, ..Forecast::default() });
     let mut moved = BTreeMap::new();
+    let mut failovers: BTreeMap<String, (NodeId, [u64; 2])> = BTreeMap::new();
     for application in fleet.applications.iter().filter(|it| situation.may_concern(it)) {
         let mut application = Cow::Borrowed(&**application);
         for at in 0..application.neighbours.len() {
             if let Some(now) = moved.get(&application.neighbours[at].name).cloned() {
                 application.to_mut().neighbours[at] = now;
             }
+            // The first that arrives on a host brings those without data along.
+            if let Some(&(host, down_ms)) = failovers.get(&application.neighbours[at].name) {
+                let first = application.to_mut().neighbours_down_ms.entry(host).or_insert(down_ms);
+                *first = down_ms.min(*first);
+            }
         }
         let mut outcome = Outcome::of(&situation, &application);
         moved.extend(
             outcome.course.copy.project().and_then(Project::neighbour).map(|it| (it.name.clone(), it)),
         );
+        if let Some(failover) = outcome.course.target.zip(outcome.view.down_ms) {
+            failovers.insert(outcome.view.name.clone(), failover);
+        }
         let mut findings = outcome.findings(limits);
         if depth >= Depth::Fixes && !findings.is_empty() {
             outcome.add_fixes(&mut findings, &today, limits);

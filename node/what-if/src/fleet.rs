@@ -70,6 +70,8 @@ pub struct Application {
     pub supplies: Vec<Supply>,
     /// Itself, and the projects with which it shares a network.
     pub neighbours: Vec<Neighbour>,
+    /// In a forecast: where its neighbours with data come back, and after how long.
+    pub neighbours_down_ms: BTreeMap<NodeId, [u64; 2]>,
 }
 
 /// An image or some files, without which a service cannot start.
@@ -124,8 +126,8 @@ pub(crate) fn ends_by_itself(copy: &Rehearsal, run: &Kept) -> bool {
 impl Application {
     /// Of which nothing else is known yet.
     pub fn new(copy: Rehearsal, group: GroupId) -> Self {
-        let (caches, memory_bytes, supplies, neighbours) = Default::default();
-        Self { copy, group, caches, memory_bytes, supplies, neighbours }
+        let (caches, memory_bytes, supplies, neighbours, neighbours_down_ms) = Default::default();
+        Self { copy, group, caches, memory_bytes, supplies, neighbours, neighbours_down_ms }
     }
 
     /// The session of a single run often has a random name, so the run stands for it.

@@ -155,24 +155,41 @@ fn mirrored(mode: Mode, in_sync: bool) -> Fleet {
     with(3, &["db"], MAX_LOSS, |shop| add_mirror(shop, 2, mode, in_sync))
 }
 
+/// A project on h3 whose only service is on the network `edge`.
+fn on_edge(fleet: &Fleet, name: &str, service: &str, mirror: Option<u64>) -> Application {
+    let mut deployment = deployment(name, &[service], 3);
+    let network = NetworkSpec { name: "edge".into(), ..NetworkSpec::default() };
+    let setup = deployment.services[0].container.service.as_deref_mut().unwrap();
+    setup.networks.push(Attachment { network, aliases: vec![name.into()], ..Attachment::default() });
+    set_versions(&mut deployment.services);
+    let mut application = application(fleet, deployment, MAX_LOSS.filter(|_| service == "db"));
+    if let Some(mirror) = mirror {
+        add_mirror(&mut application, mirror, Mode::Automatic, true);
+    }
+    application
+}
+
+#[test]
+fn project_without_data_is_down_until_its_neighbour_has_failed_over() {
+    let mut fleet = sample::fleet(3);
+    fleet.set_applications(vec![
+        on_edge(&fleet, "front", "app", None),
+        on_edge(&fleet, "shop", "db", Some(2)),
+    ]);
+    let forecast = dies(&fleet, &[3]);
+    let view = |name: &str| forecast.projects.iter().find(|it| it.name == name).unwrap();
+    let [front, shop] = ["front", "shop"].map(|name| view(name).down_ms.unwrap());
+    assert_eq!(view("front").hosts, ["h2"]);
+    assert!(front[0] == shop[0] && front[1] >= shop[1], "{forecast:?}");
+}
+
 #[test]
 fn projects_on_one_network_follow_a_mirror_or_are_said_to_part() {
-    let after_the_loss = |mirror_of_blog: Option<u64>, mirror_of_shop| {
+    let after_the_loss = |mirror_of_blog, mirror_of_shop| {
         let mut fleet = sample::fleet(3);
-        let on_edge = |(name, mirror): (&str, Option<u64>)| {
-            let mut deployment = deployment(name, &["db"], 3);
-            let network = NetworkSpec { name: "edge".into(), ..NetworkSpec::default() };
-            let setup = deployment.services[0].container.service.as_deref_mut().unwrap();
-            setup.networks.push(Attachment { network, aliases: vec![name.into()], ..Attachment::default() });
-            set_versions(&mut deployment.services);
-            let mut application = application(&fleet, deployment, MAX_LOSS);
-            if let Some(mirror) = mirror {
-                add_mirror(&mut application, mirror, Mode::Automatic, true);
-            }
-            application
-        };
-        let all = Vec::from([("blog", mirror_of_blog), ("shop", Some(mirror_of_shop))].map(on_edge));
-        fleet.set_applications(all);
+        let blog = on_edge(&fleet, "blog", "db", mirror_of_blog);
+        let shop = on_edge(&fleet, "shop", "db", Some(mirror_of_shop));
+        fleet.set_applications(vec![blog, shop]);
         dies(&fleet, &[3])
     };
     let apart = "blog on h1 and shop on h2 are then apart, although they share the network edge.".to_owned();
@@ -202,6 +219,17 @@ fn only_a_mirror_in_sync_takes_over_by_itself_and_loses_nothing() {
         manual.findings[0].afterwards.as_deref(),
         Some("longshore project failover shop --confirmed-off")
     );
+}
+
+#[test]
+fn standby_follows_the_mirror() {
+    for mirror in [1, 2] {
+        let fleet = with(3, &["db"], MAX_LOSS, |shop| add_mirror(shop, mirror, Mode::Automatic, true));
+        let today = situation::Situation::of_today(&fleet);
+        let mut course = course::Course::new(&today, &fleet.applications[0]);
+        course.settle();
+        assert_eq!(course.copy.project().unwrap().standby.map(|it| it.node), Some(NodeId(mirror)));
+    }
 }
 
 #[test]

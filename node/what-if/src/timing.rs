@@ -99,7 +99,11 @@ impl Course<'_> {
             .iter()
             .filter_map(|node| fleet.patience_ms.get(node))
             .filter(|ms| **ms > fleet.replace_after_ms);
-        [ms, grown.copied().fold(ms, u64::max) + NOTICE_MS]
+        let most = grown.copied().fold(ms, u64::max) + NOTICE_MS;
+        // It follows a project with data on its network only after that one's failover.
+        let home = self.copy.project().and_then(|project| project.home);
+        let followed = home.and_then(|home| self.application.neighbours_down_ms.get(&home));
+        followed.map_or([ms, most], |other| [ms.max(other[0]), most.max(other[1])])
     }
 
     /// At least and at most, in whole seconds.
