@@ -156,10 +156,26 @@ def top_group(controller: str) -> Path:
 
 
 def is_frozen(process: int) -> bool:
+    """Whether no thread of its group can run another instruction of its program.
+
+    A thread that waits for a sync keeps the group in the state FREEZING, and freezes when the sync returns.
+    """
     group = group_of(process, "freezer")
     if HAS_CGROUP_V2:
-        return "frozen 1" in (group / "cgroup.events").read_text()
-    return "FROZEN" in (group / "freezer.state").read_text()
+        is_complete = "frozen 1" in (group / "cgroup.events").read_text()
+        has_begun = "1" in (group / "cgroup.freeze").read_text()
+    else:
+        state = (group / "freezer.state").read_text().strip()
+        is_complete, has_begun = state == "FROZEN", state == "FREEZING"
+    threads = group / ("cgroup.threads" if HAS_CGROUP_V2 else "tasks")
+    return is_complete or (has_begun and not any(map(is_runnable, threads.read_text().split())))
+
+
+def is_runnable(thread: str) -> bool:
+    try:
+        return Path(f"/proc/{thread}/stat").read_text().rpartition(") ")[2].startswith("R")
+    except OSError:
+        return False
 
 
 @contextlib.contextmanager

@@ -9,7 +9,7 @@ from datetime import datetime
 
 from checks import eventually, same, says
 from compose_project import Project
-from faults import cut_off, stalled, stopped_engine
+from faults import cut_off, is_frozen, stalled, stopped_engine
 from image_hosts import at_once
 from mirror_hosts import MirrorHosts
 
@@ -99,9 +99,11 @@ def check_home_that_is_cut_off_acknowledges_nothing_alone(hosts):
     shop = guarded_shop(hosts)
     home, mirror = shop.home(), shop.mirror()
     with shop.losing_nothing():
+        processes = [hosts.ask_engine(home, f"/containers/{it}/json")["State"]["Pid"] for it in shop.containers()]
         with cut_off(hosts, home):
             shop.unreachable = {home}
             eventually(lambda: mirror in shop.running_on())
+            assert all(map(is_frozen, processes)), "the old containers still run"
         eventually(lambda: shop.running_on() == {mirror})
         shop.unreachable = set()
     shop.until_old_homes_have_reported()
