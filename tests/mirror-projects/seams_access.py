@@ -144,7 +144,7 @@ def check_mirror_that_was_off_during_a_rotation_catches_up(hosts):
     containers, mirror = shop.containers(), shop.mirror()
     with shop.losing_nothing():
         hosts.lose(mirror)
-        hosts.until_alive(HOSTS - 1)
+        eventually(lambda: "failed" in hosts.type("node ls"))
         hosts.type("rotate --yes --without-absent")
         hosts.heal()
         shop.until_guarded()
