@@ -6,7 +6,6 @@ import time
 
 from checks import eventually, same, says
 from compose_project import Project, commands_in, number_of
-from faults import cut_off
 from mirror_hosts import MirrorHosts
 
 HOSTS = 3
@@ -218,28 +217,6 @@ def check_dead_home_is_removed_by_force_before_the_failover(hosts):
     same((shop.running_on(), shop.set_aside()), ({mirror}, []))
 
 
-def check_removed_home_cannot_reach_its_mirror(hosts):
-    shop = guarded_shop(hosts)
-    home, mirror = shop.home(), shop.mirror()
-    shop.type("project set --failover manual")
-    shop.until("mirrored")
-    shop.write_some()
-    copy = shop.copy_on(mirror)
-    shop.unreachable = {home}
-    with cut_off(hosts, home):
-        shop.type(f"node rm p{home} --force --yes")
-        eventually(lambda: copy.status()["progress"]["state"] != "following")
-        whole_until_ms = copy.status()["whole_until_ms"]
-    # Its proxy and its server outlive its node, and keep dialling.
-    hosts.nodes[home].wait()
-    assert hosts.proxies(home) and hosts.keepers(home)
-    time.sleep(REDIALS_S)
-    same(copy.status()["whole_until_ms"], whole_until_ms)
-    hosts.lose(home)
-    follow_the_failover_in(shop, shop.until("home_silent")["hint"])
-    shop.require_all_writes()
-
-
 def lose_the_majority(hosts, survivor):
     shop = hosts.shop
     with shop.losing_nothing():
@@ -259,3 +236,25 @@ def check_mirror_survives_the_majority(hosts):
 
 def check_home_survives_the_majority(hosts):
     lose_the_majority(hosts, guarded_shop(hosts).home())
+
+
+def check_removed_home_cannot_reach_its_mirror(hosts):
+    shop = guarded_shop(hosts)
+    home, mirror = shop.home(), shop.mirror()
+    shop.type("project set --failover manual")
+    shop.until("mirrored")
+    shop.write_some()
+    copy = shop.copy_on(mirror)
+    shop.unreachable = {home}
+    # A node that learns of its removal ends its proxy. That of a stopped node keeps dialling.
+    hosts.stop_node(home)
+    eventually(lambda: copy.status()["progress"]["state"] == "following")
+    shop.type(f"node rm p{home} --force --yes")
+    eventually(lambda: copy.status()["progress"]["state"] != "following")
+    whole_until_ms = copy.status()["whole_until_ms"]
+    assert hosts.proxies(home) and hosts.keepers(home)
+    time.sleep(REDIALS_S)
+    same(copy.status()["whole_until_ms"], whole_until_ms)
+    hosts.lose(home)
+    follow_the_failover_in(shop, shop.until("home_silent")["hint"])
+    shop.require_all_writes()
