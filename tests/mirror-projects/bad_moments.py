@@ -4,7 +4,6 @@ No older copy wins by itself. `status` names the choice, and the checks type wha
 """
 
 import contextlib
-import json
 import re
 import time
 
@@ -190,7 +189,7 @@ def check_bit_flips_in_the_home(hosts):
     with guarded_project(hosts, "flipped-home") as project:
         flip_bit(hosts, project, HOME)
         status = compare_copies(hosts, project)
-        [backup, *_] = json.loads(project.type(f"{hint_in(status, 'point ls')} --format json"))
+        backup = max(project.view(hint_in(status, "point ls")), key=lambda point: point["taken_at_ms"])
         later = project.writes(since=project.backed_up)
         project.type(f"restore {backup['id']} --yes")
         same(contract(hosts, project), "100")
