@@ -219,10 +219,15 @@ def check_dead_home_is_removed_by_force_before_the_failover(hosts):
 
 def lose_the_majority(hosts, survivor):
     shop = hosts.shop
+    fails_over = survivor != shop.home()
+    newest = shop.view("project inspect")["newest"]["id"]
     with shop.losing_nothing():
         hosts.lose_together(*set(hosts.numbers) - {survivor})
         eventually(lambda: hosts.attempt_on(survivor, "recover", "plan").returncode == 0)
         hosts.type("recover apply --failover --yes")
+        # A backup follows a failover, and its pause would refuse the `docker exec` that checks the rows.
+        if fails_over:
+            eventually(lambda: hosts.until_idle("shop")["newest"]["id"] != newest)
     same(shop.running_on(), {survivor})
     eventually(lambda: shop.mirror_view()["mirror"] is None)
     eventually(lambda: {number_of(it["node"]) for it in shop.view("project generations")} == {survivor})
