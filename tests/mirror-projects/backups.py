@@ -1,5 +1,6 @@
 """Backups of a mirrored project come from a frozen view, so its writers hardly wait. SCALE is pgbench's: 70 is about 1 GiB."""
 
+import json
 import os
 import subprocess
 import time
@@ -13,14 +14,34 @@ HAS_LOSSY_DISKS = False
 SCALE = int(os.environ.get("SCALE", 70))
 FILES = int(os.environ.get("FILES", 200_000))
 PAUSE_MAX_MS = 200
-PGBENCH = "exec postgres env PGUSER=postgres pgbench"
+# A database of its own, since the project's clients check all of theirs after each step.
+IN_BENCH = ("env", "PGUSER=postgres", "PGDATABASE=bench")
+# The load fills the image faster than it grows.
+MIRROR = {"size": f"{4096 + 19 * SCALE}m"}
+LONG_WORK_MAX_S = 1800
 
 
 def set_up(hosts):
     shop = hosts.shop = Project(hosts, "shop", "postgres")
-    # The load fills the image faster than it grows. The checks take all backups themselves.
-    shop.settings = {"mirror": {"size": f"{3072 + 40 * SCALE}m"}, "backup": False}
+    # The checks take all backups themselves.
+    shop.settings = {"mirror": MIRROR, "backup": False}
     shop.start(on=1)
+    fill(shop)
+
+
+def in_bench(shop, line):
+    return shop.command(f"exec postgres {' '.join(IN_BENCH)} {line}")
+
+
+def run_to_its_end(command):
+    ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=LONG_WORK_MAX_S)
+    assert ended.returncode == 0, ended
+    return ended.stdout
+
+
+def fill(shop):
+    run_to_its_end(in_bench(shop, "createdb bench"))
+    run_to_its_end(in_bench(shop, f"pgbench --initialize --quiet --scale={SCALE}"))
 
 
 def back_up(shop):
@@ -28,7 +49,7 @@ def back_up(shop):
     shop.until_mirrored()
     with shop.writing():
         began = time.monotonic()
-        point = shop.view("backup")
+        point = json.loads(run_to_its_end(shop.command("backup --format json")))
         shop.until_written()
     assert "LONGSHORE_MEASURE" not in os.environ or point["paused_ms"] <= PAUSE_MAX_MS, point
     # Some writes of PostgreSQL's client include a checkpoint.
@@ -38,7 +59,7 @@ def back_up(shop):
 
 def restore(shop, point, backed_up):
     """The clients check their data, with `pg_amcheck` too."""
-    shop.type(f"restore {point['id']} --yes")
+    run_to_its_end(shop.command(f"restore {point['id']} --yes"))
     lost = shop.lost()
     same([write for write in lost if write.acknowledged < backed_up], [])
     shop.require_loss_of(lost)
@@ -46,13 +67,12 @@ def restore(shop, point, backed_up):
 
 def sum_of(shop, column, table):
     query = f"SELECT sum({column}) FROM pgbench_{table}"
-    return shop.hosts.run_in("shop", "postgres", "psql", "--username=postgres", "-Atc", query).strip()
+    return shop.hosts.run_in("shop", "postgres", *IN_BENCH, "psql", "-Atc", query).strip()
 
 
 def check_busy_database_is_saved_at_one_moment(hosts):
     shop = hosts.shop
-    shop.type(f"{PGBENCH} --initialize --quiet --scale={SCALE}")
-    with subprocess.Popen(shop.command(f"{PGBENCH} --client=4 --time=3600"), stderr=subprocess.DEVNULL) as load:
+    with subprocess.Popen(in_bench(shop, "pgbench --client=4 --time=3600"), stderr=subprocess.DEVNULL) as load:
         try:
             eventually(lambda: sum_of(shop, "delta", "history"))
             point, began, result = back_up(shop)
@@ -61,6 +81,7 @@ def check_busy_database_is_saved_at_one_moment(hosts):
     restore(shop, point, began)
     sums = {sum_of(shop, *it) for it in (("abalance", "accounts"), ("bbalance", "branches"), ("delta", "history"))}
     same(len(sums), 1)
+    run_to_its_end(in_bench(shop, "pg_amcheck --install-missing --jobs=2"))
     return f"{point['bytes'] >> 20} MiB: {result}"
 
 

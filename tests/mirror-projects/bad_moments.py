@@ -156,6 +156,23 @@ def check_new_home_returns_before_the_old_one(hosts):
         same(project.set_aside(), [])
 
 
+def check_hint_saves_the_writes_of_the_former_home(hosts):
+    """The new home is lost for good."""
+    with guarded_project(hosts, "former") as project:
+        new_home = lose_both_homes(hosts, project)
+        hosts.bring_back(HOME)
+        hosts.until_alive(2)
+        status = " ".join(status_with(hosts, "--generation").split())
+        saved = project.type(hint_in(status, "--generation"))
+
+        point = re.search(r"pt-\d+-\d+", saved)[0]
+        project.fail_over(f"--point {point}")
+        lost = project.lost()
+        same([write for write in lost if write.host != new_home], [])
+        project.require_loss_of(lost)
+        return f"{len(project.writes())} writes of the former home are kept"
+
+
 def flip_bit(hosts, project, number):
     """In one host's copy of CONTRACT, which then reads 000."""
     [file] = project.copy_on(HOME).files.rglob("contract")
