@@ -148,11 +148,11 @@ impl FakeFleet {
 
     fn find<'a>(state: &'a mut State, node: &str) -> Result<&'a mut NodeView, ApiError> {
         let unknown = || ApiError::new(ErrorCode::NotFound, format!("there is no node {node}"));
-        state
-            .nodes
-            .values_mut()
-            .find(|known| [&known.name, &known.id].map(String::as_str).contains(&node))
-            .ok_or_else(unknown)
+        let is_meant = |known: &NodeView| match node {
+            "self" => known.is_self,
+            _ => known.name == node || known.id == node,
+        };
+        state.nodes.values_mut().find(|known| is_meant(known)).ok_or_else(unknown)
     }
 }
 

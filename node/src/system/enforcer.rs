@@ -169,7 +169,11 @@ impl Enforcer {
         match &order {
             // That brings the code of the search into the locked memory.
             LeaseOrder::Bind { containers, .. } => drop(Freezer::find(containers)?),
-            LeaseOrder::Thaw { containers } => state.frozen.extend(Freezer::find(containers)?),
+            LeaseOrder::Thaw { containers } => {
+                // The others would be logged as frozen.
+                let may_be_frozen = |group: &Freezer| group.is_set().unwrap_or(true);
+                state.frozen.extend(Freezer::find(containers)?.into_iter().filter(may_be_frozen));
+            }
             LeaseOrder::Kill { containers } => {
                 state.doomed.retain(|id| !containers.contains(id));
                 state.doomed.extend_from_slice(containers);

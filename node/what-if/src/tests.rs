@@ -222,13 +222,10 @@ fn only_a_mirror_in_sync_takes_over_by_itself_and_loses_nothing() {
 }
 
 #[test]
-fn standby_follows_the_mirror() {
+fn standby_is_chosen_as_if_only_the_mirror_had_a_point() {
     for mirror in [1, 2] {
         let fleet = with(3, &["db"], MAX_LOSS, |shop| add_mirror(shop, mirror, Mode::Automatic, true));
-        let today = situation::Situation::of_today(&fleet);
-        let mut course = course::Course::new(&today, &fleet.applications[0]);
-        course.settle();
-        assert_eq!(course.copy.project().unwrap().standby.map(|it| it.node), Some(NodeId(mirror)));
+        assert_eq!(*fleet.applications[0].copy.project_info().unwrap().holders, [NodeId(mirror)]);
     }
 }
 

@@ -87,7 +87,7 @@ fn projects_with_data_rank_hosts_alike_and_those_of_each_other_first() {
 #[test]
 fn projects_on_one_network_prefer_the_mirror_of_the_first_that_has_one() {
     for host in (2..=4).map(NodeId) {
-        let mut all = ["blog", "shop", "wiki"].map(|name| neighbour(name, &["edge"], Hold::Data, 1));
+        let mut all = ["blog", "forum", "wiki"].map(|name| neighbour(name, &["edge"], Hold::Data, 1));
         all[1].mirror = Some(host);
         all[2].mirror = Some(NodeId(5));
         for own in &all {
