@@ -6,6 +6,7 @@ import time
 
 import automatic
 import backups
+
 from checks import eventually
 from compose_project import Project
 
