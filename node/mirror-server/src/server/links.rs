@@ -15,18 +15,11 @@ use crate::folder::{Listener, SocketFolder, link_socket};
 
 /// The link must stay busy while this thread waits for the disk. Linux doubles the value.
 const SEND_BUFFER_BYTES: usize = WRITE_BYTES_MAX;
-/// Fewer bytes of writes wait for the next other message. For a commit that is its flush, so both
-/// cross the proxies together. Otherwise it is a ping, within half a second.
-const HELD_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug)]
 struct Link {
     id: LinkId,
     stream: UnixStream,
-    /// The length of the channel's queue while that has only writes that may wait.
-    held_bytes: usize,
-    /// The socket has refused bytes that are due.
-    is_backed_up: bool,
     /// The other side has closed it. The replica gets a turn to read the last bytes.
     has_ended: bool,
 }
@@ -43,10 +36,6 @@ fn is_passing(error: &io::Error) -> bool {
 }
 
 impl Link {
-    fn new(id: LinkId, stream: UnixStream) -> Self {
-        Self { id, stream, held_bytes: 0, is_backed_up: false, has_ended: false }
-    }
-
     fn read_into(&mut self, channel: &mut Channel) {
         match self.stream.read(channel.incoming()) {
             Ok(bytes @ 1..) => channel.note_received(bytes),
@@ -55,26 +44,13 @@ impl Link {
         }
     }
 
-    fn has_due_bytes(&self, channel: &Channel) -> bool {
-        channel.outgoing().len() > self.held_bytes
-    }
-
     fn write_from(&mut self, channel: &mut Channel) {
-        self.is_backed_up = false;
-        while self.has_due_bytes(channel) && !self.has_ended && !self.is_backed_up {
-            self.held_bytes = 0;
+        while !channel.outgoing().is_empty() && !self.has_ended {
             match self.stream.write(channel.outgoing()) {
                 Ok(bytes) => channel.note_sent(bytes),
-                Err(error) if is_passing(&error) => self.is_backed_up = true,
+                Err(error) if is_passing(&error) => return,
                 Err(_) => self.has_ended = true,
             }
-        }
-    }
-
-    fn hold_if_small(&mut self, channel: &Channel) {
-        let queued_bytes = channel.outgoing().len();
-        if !self.is_backed_up && queued_bytes < HELD_BYTES_MAX {
-            self.held_bytes = queued_bytes;
         }
     }
 }
@@ -96,7 +72,7 @@ impl Links {
             match folder.and_then(|folder| folder.connect(&link_socket(mirror.copy))) {
                 Ok(stream) => {
                     let _ = sockopt::set_socket_send_buffer_size_force(&stream, SEND_BUFFER_BYTES);
-                    self.open.push(Link::new(id, stream));
+                    self.open.push(Link { id, stream, has_ended: false });
                 }
                 Err(_) => replica.disconnect(id),
             }
@@ -109,7 +85,7 @@ impl Links {
             let mut flags = PollFlags::empty();
             if let Some(channel) = replica.channel(link.id) {
                 flags.set(PollFlags::IN, !channel.incoming().is_empty());
-                flags.set(PollFlags::OUT, link.has_due_bytes(channel));
+                flags.set(PollFlags::OUT, !channel.outgoing().is_empty());
             }
             PollFd::new(&link.stream, flags)
         });
@@ -129,7 +105,7 @@ impl Links {
         if listener.iter().any(|flags| !flags.is_empty())
             && let Some(stream) = self.listener.accept()
         {
-            self.open.push(Link::new(replica.accept(), stream));
+            self.open.push(Link { id: replica.accept(), stream, has_ended: false });
         }
     }
 
@@ -137,17 +113,6 @@ impl Links {
     pub(super) fn send(&mut self, replica: &mut Replica) {
         for link in &mut self.open {
             if let Some(channel) = replica.channel(link.id) {
-                link.write_from(channel);
-            }
-        }
-    }
-
-    /// The same, but small writes may wait. Only writes may have been queued since the last call
-    /// of either method.
-    pub(super) fn send_writes(&mut self, replica: &mut Replica) {
-        for link in &mut self.open {
-            if let Some(channel) = replica.channel(link.id) {
-                link.hold_if_small(channel);
                 link.write_from(channel);
             }
         }

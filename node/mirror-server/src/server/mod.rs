@@ -190,11 +190,10 @@ impl Server {
 
     fn serve_requests(&mut self) -> Result<()> {
         let began = Instant::now();
-        self.links.send(&mut self.replica);
         while let Some(served) = self.device.serve(&mut self.replica)? {
             self.brake.note_request(served.written_bytes, Instant::now());
             // The mirror writes while the home does the next request.
-            self.links.send_writes(&mut self.replica);
+            self.links.send(&mut self.replica);
             if began.elapsed() >= TURN || self.braked_until().is_some() {
                 break;
             }
