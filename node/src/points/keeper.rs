@@ -204,7 +204,14 @@ impl Points {
             let expired_for_ms = info.now.0.checked_sub(until.0);
             expired_for_ms.is_some_and(|expired_for_ms| expired_for_ms <= up_ms || is_grace_over)
         };
-        let is_due = |old: &&Retained| old.node == me && old.until.is_some_and(is_over);
+        // A spare image with a later point needs no grace, and its host has often just rebooted.
+        let newest = session.newest().map(|point| point.taken);
+        let is_needless = |old: &Retained| {
+            let image = session.image_with(me, &old.volume);
+            let is_replaced = image.is_some_and(|image| *image.is_spare && newest > Some(image.since));
+            is_replaced && old.until.is_some_and(|until| until <= info.now)
+        };
+        let is_due = |old: &&Retained| old.node == me && (old.until.is_some_and(is_over) || is_needless(old));
         let expired = Vec::from_iter(session.retained.iter().filter(is_due));
 
         // A job in the step `Verify` may still switch back to the retained volumes. `Undo` returns
