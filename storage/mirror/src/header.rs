@@ -153,7 +153,7 @@ impl Header {
     }
 
     /// Whether a later record makes this copy the mirror of a home that it has never followed. A
-    /// replaced home may have run on, so `whole_until_ms` says nothing about the new home's flushes.
+    /// replaced home may have run on, so `whole_until_ms` does not cover the new home's flushes.
     pub(crate) fn joins_a_later_term(&self, record: &Record) -> bool {
         let stays_the_mirror = self.role() == Role::Mirror && self.record.term == record.term;
         record.role_of(self.copy) == Role::Mirror && !stays_the_mirror && self.checkpoint.term < record.term

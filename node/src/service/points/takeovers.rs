@@ -9,7 +9,7 @@ use crate::offsite::utc;
 use crate::service::NodeApi;
 use crate::service::health::problems::{Code, Problem};
 
-/// A failover is news for so long. That outlasts elections, and the pause between two messages.
+/// How long a failover is reported. It must outlast an election and the pause between messages.
 const NEWS_FOR_MS: u64 = 600_000;
 
 /// The switch of an automatic failover that has ended, if the session still runs on its volumes.

@@ -523,7 +523,7 @@ pub struct MirrorView {
     pub cannot_grow: Option<String>,
     /// The ids of the session's jobs that are conversions. Their `kind` is `move`.
     pub conversions: Vec<String>,
-    /// The retained volumes that go before their time, since a mirror has taken over all their data.
+    /// The retained volumes that expire early, since a mirror has taken over all their data.
     pub spare_volumes: Vec<String>,
 }
 
