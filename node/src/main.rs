@@ -76,7 +76,7 @@ impl ServerCommands for Server {
 
     fn proxy(&self, data_dir: &std::path::Path) -> std::io::Result<()> {
         tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+        let runtime = proxy_runtime()?;
         let ended = runtime.block_on(longshore_node::system::proxy::serve(data_dir));
         runtime.shutdown_background();
         ended
@@ -133,6 +133,13 @@ fn restart_process(created: Option<&PathBuf>) -> CliError {
 fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
     let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
     built.map_err(|e| CliError::new(Exit::Failed, format!("cannot start the async runtime: {e}")))
+}
+
+/// The applications need the other half of the cores. Where they keep two cores busy, a second
+/// thread only adds wake-ups, and each commit of a mirrored database waits for those.
+fn proxy_runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    tokio::runtime::Builder::new_multi_thread().worker_threads(cores.div_ceil(2)).enable_all().build()
 }
 
 fn cli_error(error: ServeError) -> CliError {

@@ -17,7 +17,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "bench"))
 
 from ratios import record  # noqa: E402
 
-ROUNDS = int(os.environ.get("ROUNDS", 5))
+ROUNDS = int(os.environ.get("ROUNDS", 11))
 PGBENCH_S = 5
 FILE_BYTES = 512 * MIB
 # What a usual cloud volume can write.
@@ -82,29 +82,38 @@ def interleaved(pair, measure, subjects):
     return rounds
 
 
-def check_speed(scene):
+@contextlib.contextmanager
+def pair_beside_a_plain_folder(scene):
     folder = scene.folder()
     (plain := folder / "plain").mkdir()
     with (
         Proxies(scene.longshore, folder) as proxies,
-        Pair(scene.longshore, folder, size=3072 * MIB, links=proxies.links) as pair,
+        Pair(scene.longshore, folder, size=4096 * MIB, links=proxies.links) as pair,
     ):
-        met = []
-        with (
-            database(pair.home.files / "data", folder, 5000) as mirrored,
-            database(plain / "data", folder, 5002) as alone,
-            database(plain / "primary", folder, 5004, has_standby=True) as replicated,
-        ):
-            for clients, target in ((1, 0.35), (8, 0.4)):
-                rounds = interleaved(pair, lambda it, n=clients: transactions_per_s(it, n), [mirrored, alone, replicated])
-                met.append(record(f"mirror: pgbench, {clients} at a time", "plain folder", "tps", rounds, target))
-                ratios = [it[0] / it[2] for it in rounds]
-                print(f"  beside synchronous replication: {statistics.median(it[2] for it in rounds):.0f} tps,", end=" ")
-                print(f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+        yield pair, plain
 
+
+def check_pgbench(scene):
+    met = []
+    with (
+        pair_beside_a_plain_folder(scene) as (pair, plain),
+        database(pair.home.files / "data", plain.parent, 5000) as mirrored,
+        database(plain / "data", plain.parent, 5002) as alone,
+        database(plain / "primary", plain.parent, 5004, has_standby=True) as replicated,
+    ):
+        for clients, target in ((1, 0.35), (8, 0.4)):
+            rounds = interleaved(pair, lambda it, n=clients: transactions_per_s(it, n), [mirrored, alone, replicated])
+            met.append(record(f"mirror: pgbench, {clients} at a time", "plain folder", "tps", rounds, target))
+        rounds = [(ours, theirs) for ours, _, theirs in rounds]
+        met.append(record("mirror: pgbench, 8 at a time, with a second copy", "synchronous replication", "tps", rounds, 0.8))
+    assert all(met), "a target is missed"
+
+
+def check_files(scene):
+    with pair_beside_a_plain_folder(scene) as (pair, plain):
         files = [pair.home.files / "file", plain / "file"]
         rounds = interleaved(pair, written_mib_per_s, files)
-        met.append(record("mirror: sequential writes", "plain folder", "MiB/s", rounds, 0.35))
+        met = [record("mirror: sequential writes", "plain folder", "MiB/s", rounds, 0.35)]
         rounds = interleaved(pair, lambda it: statistics.median(mib_per_s(f"if={it}", "of=/dev/null") for _ in range(9)), files)
         met.append(record("mirror: cached reads", "plain folder", "MiB/s", rounds, 0.95))
     assert all(met), "a target is missed"
