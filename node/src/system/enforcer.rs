@@ -50,6 +50,8 @@ struct State {
     /// Forbidden containers that the node wants killed. With cgroup v1, they would not die if they
     /// were frozen again.
     doomed: Vec<String>,
+    /// The groups that a backup has paused. Only the end of that pause thaws them.
+    paused: Vec<Freezer>,
 }
 
 /// Rust's `Instant` stands still while the host is suspended.
@@ -95,7 +97,7 @@ fn read_note(note: &Path) -> Option<State> {
     (boot == boot_id()).then(|| State {
         lease: GuardedLease { is_complete: false, ..lease },
         frozen,
-        doomed: Vec::new(),
+        ..State::default()
     })
 }
 
@@ -107,6 +109,13 @@ fn alive(containers: &[String], had_none: fn(&Freezer) -> bool) -> io::Result<Ve
 }
 
 impl State {
+    /// Takes over groups that an earlier guard may have frozen.
+    fn thaw_later(&mut self, mut groups: Vec<Freezer>) {
+        // One that runs would be logged as frozen.
+        groups.retain(|group| group.is_set().unwrap_or(true) && !self.paused.contains(group));
+        self.frozen.extend(groups);
+    }
+
     /// Freezes the forbidden containers, and thaws the others. Returns the groups of the former.
     fn apply(&mut self, now_ms: u64) -> io::Result<Vec<Freezer>> {
         let forbidden = self.lease.forbidden(now_ms);
@@ -140,9 +149,14 @@ impl State {
 }
 
 impl Enforcer {
+    pub(super) fn begin_pause(&self, groups: &[Freezer]) {
+        self.state.lock().paused = groups.to_vec();
+    }
+
     /// Thaws a group after a pause, unless its lease has ended meanwhile.
     pub(super) fn end_pause(&self, group: &Freezer) -> io::Result<()> {
         let mut state = self.state.lock();
+        state.paused.retain(|paused| paused != group);
         if !state.lease.forbidden(now_ms()).iter().any(|id| group.is_of(id)) {
             return group.set(false);
         }
@@ -169,11 +183,7 @@ impl Enforcer {
         match &order {
             // That brings the code of the search into the locked memory.
             LeaseOrder::Bind { containers, .. } => drop(Freezer::find(containers)?),
-            LeaseOrder::Thaw { containers } => {
-                // The others would be logged as frozen.
-                let may_be_frozen = |group: &Freezer| group.is_set().unwrap_or(true);
-                state.frozen.extend(Freezer::find(containers)?.into_iter().filter(may_be_frozen));
-            }
+            LeaseOrder::Thaw { containers } => state.thaw_later(Freezer::find(containers)?),
             LeaseOrder::Kill { containers } => {
                 state.doomed.retain(|id| !containers.contains(id));
                 state.doomed.extend_from_slice(containers);
@@ -272,4 +282,35 @@ pub(super) async fn order(data_dir: &Path, order: LeaseOrder) -> Option<GuardRep
         io::Result::Ok(serde_json::from_str(&line)?)
     };
     Runtime::timeout(GUARD_TIMEOUT, asked).await.ok()?.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn order_to_thaw_does_not_end_the_pause_of_a_backup() {
+        let top = tempfile::tempdir().unwrap();
+        let [paused, left] = ["paused", "left"].map(|name| {
+            let folder = top.path().join(name);
+            std::fs::create_dir(&folder).unwrap();
+            let group = serde_json::json!({ "folder": folder, "is_v1": false });
+            let group: Freezer = serde_json::from_value(group).unwrap();
+            group.set(true).unwrap();
+            group
+        });
+        let enforcer = Enforcer::default();
+        let thaw_both = || {
+            let mut state = enforcer.state.lock();
+            state.thaw_later(vec![paused.clone(), left.clone()]);
+            state.apply(now_ms()).unwrap();
+            [&paused, &left].map(|group| group.is_set().unwrap())
+        };
+
+        enforcer.begin_pause(std::slice::from_ref(&paused));
+        assert_eq!(thaw_both(), [true, false]);
+        enforcer.end_pause(&paused).unwrap();
+        paused.set(true).unwrap();
+        assert_eq!(thaw_both(), [false, false]);
+    }
 }

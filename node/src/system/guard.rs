@@ -83,7 +83,7 @@ fn serve_one(data_dir: &Path, enforcer: &Enforcer, mut stream: UnixStream) -> io
     };
     let (deadline, mut ours) = (Instant::now() + Duration::from_millis(limit_ms), Vec::new());
     let has_held = (|| {
-        let frozen = freeze(data_dir, &request, deadline, &mut ours);
+        let frozen = freeze(data_dir, enforcer, &request, deadline, &mut ours);
         let reply: Mapped = frozen.as_ref().map(|(_, mapped)| mapped.clone()).map_err(ToString::to_string);
         stream.write_all(format!("{}\n", serde_json::to_string(&reply)?).as_bytes())?;
         let (all, _) = frozen?;
@@ -99,6 +99,7 @@ fn serve_one(data_dir: &Path, enforcer: &Enforcer, mut stream: UnixStream) -> io
 #[expect(clippy::disallowed_methods, reason = "the guard runs outside the simulated world only")]
 fn freeze(
     data_dir: &Path,
+    enforcer: &Enforcer,
     request: &Containers,
     deadline: Instant,
     ours: &mut Vec<Freezer>,
@@ -112,6 +113,7 @@ fn freeze(
         std::fs::write(data_dir.join(FROZEN), serde_json::to_vec(ours)?)?;
     }
     let late = || io::Error::other("a process does not stop; it may be waiting for a disk");
+    enforcer.begin_pause(ours);
     ours.iter().try_for_each(|group| group.set(true))?;
     for group in &all {
         while !group.is_frozen()? {
