@@ -475,6 +475,11 @@ impl<'a> DeployDraft<'a> {
             Box::pin(api.check_recoverability(&session.session, request, &mut self.deployment, info)).await?;
         let mut settings = Box::pin(api.plan_settings(file_settings, &session)).await?;
         if let Some(file) = file_settings.filter(|file| file.mirror) {
+            let was_exclusive = self.known.is_some_and(Project::is_exclusive);
+            let is_exclusive = self.request.failover == ProjectFailover::Manual;
+            settings
+                .notes
+                .extend(super::mirror_checks::note_on_services_without_data(was_exclusive, is_exclusive));
             let checked = api.check_mirror(file, &session, &self.deployment, info, likely_host);
             settings.notes.splice(..0, Box::pin(checked).await?);
         }

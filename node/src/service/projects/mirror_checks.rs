@@ -90,6 +90,21 @@ fn price(size_bytes: u64) -> [String; 2] {
     ]
 }
 
+/// `failover.without_data: manual` makes a project *exclusive*, and `failover: manual` does so only
+/// without a mirror. Either may surprise a user who adds `mirror`.
+pub(super) fn note_on_services_without_data(was_exclusive: bool, is_exclusive: bool) -> Option<String> {
+    let note = if is_exclusive {
+        "with `failover.without_data: manual`, the services without data do not follow a failover to the mirror \
+         until you run `longshore node rm`"
+    } else if was_exclusive {
+        "from now on, a service without data can run twice during an update or a failover; \
+         `failover: {without_data: manual}` prevents that"
+    } else {
+        return None;
+    };
+    Some(note.to_owned())
+}
+
 impl NodeApi {
     /// For a file with `mirror`. Returns the notes for its user, and changes nothing.
     pub(super) async fn check_mirror(
