@@ -13,6 +13,8 @@ HOSTS = 3
 STALL_MAX_S = 3
 # A home dials its mirror several times in a second.
 REDIALS_S = 5
+# The fleet looks for the leftovers of removed hosts every 10 s.
+FORGETS_WITHIN_S = 25
 
 
 class ReplacedHosts(MirrorHosts):
@@ -263,3 +265,18 @@ def check_removed_home_cannot_reach_its_mirror(hosts):
     hosts.lose(home)
     follow_the_failover_in(shop, shop.until("home_silent")["hint"])
     shop.require_all_writes()
+
+
+def check_mirror_of_a_removed_home_outlasts_a_failover_to_a_backup(hosts):
+    shop = guarded_shop(hosts)
+    home, mirror = shop.home(), shop.mirror()
+    image = shop.copy_on(mirror).image
+    shop.type("project set --failover manual")
+    point = shop.view("project inspect")["newest"]["id"]
+    shop.write_some()
+    hosts.lose(home)
+    shop.fail_over(f"--point {point}")
+    hosts.remove_dead(home)
+    time.sleep(FORGETS_WITHIN_S)
+    says(hosts.attempt_on(mirror, "status").stdout, f"the old mirror on p{mirror}", f"mirrors/{image.parent.name}/image")
+    assert image.exists()

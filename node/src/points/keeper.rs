@@ -200,19 +200,8 @@ impl Points {
         // the node was away stays until the node has been up for a grace period.
         let up_ms = self.core.started.elapsed().as_millis() as u64;
         let is_grace_over = up_ms >= self.timings.grace.as_millis() as u64;
-        let is_over = |until: LogTime| {
-            let expired_for_ms = info.now.0.checked_sub(until.0);
-            expired_for_ms.is_some_and(|expired_for_ms| expired_for_ms <= up_ms || is_grace_over)
-        };
-        // A spare image with a later point needs no grace, and its host has often just rebooted.
-        let newest = session.newest().map(|point| point.taken);
-        let is_needless = |old: &Retained| {
-            let image = session.image_with(me, &old.volume);
-            let is_replaced = image.is_some_and(|image| *image.is_spare && newest > Some(image.since));
-            is_replaced && old.until.is_some_and(|until| until <= info.now)
-        };
-        let is_due = |old: &&Retained| old.node == me && (old.until.is_some_and(is_over) || is_needless(old));
-        let expired = Vec::from_iter(session.retained.iter().filter(is_due));
+        let earliest = if is_grace_over { 0 } else { info.now.0.saturating_sub(up_ms) };
+        let expired = session.expired_volumes(me, LogTime(earliest), info.now, |node| self.responds(node));
 
         // A job in the step `Verify` may still switch back to the retained volumes. `Undo` returns
         // to them, and `Save` makes a point of them.

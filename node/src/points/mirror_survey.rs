@@ -75,6 +75,7 @@ impl Points {
         let host = |node| Host {
             node,
             name: self.name(node),
+            is_member: self.is_member(node),
             answer: if self.responds(node) { Answer::NotAsked } else { Answer::Silent },
         };
         Situation {

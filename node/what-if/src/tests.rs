@@ -162,7 +162,8 @@ fn on_edge(fleet: &Fleet, name: &str, service: &str, mirror: Option<u64>) -> App
     let setup = deployment.services[0].container.service.as_deref_mut().unwrap();
     setup.networks.push(Attachment { network, aliases: vec![name.into()], ..Attachment::default() });
     set_versions(&mut deployment.services);
-    let mut application = application(fleet, deployment, MAX_LOSS.filter(|_| service == "db"));
+    let max_loss = if service == "db" { MAX_LOSS } else { None };
+    let mut application = application(fleet, deployment, max_loss);
     if let Some(mirror) = mirror {
         add_mirror(&mut application, mirror, Mode::Automatic, true);
     }

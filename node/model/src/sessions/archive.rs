@@ -312,7 +312,9 @@ impl Stored {
                 });
                 named.or(generations.undo)?
             }
-            Task::Save => named?,
+            Task::Save => {
+                return self.session.savable_generations(now).find(|listed| Some(listed.number) == named);
+            }
             _ => return None,
         };
         generations.available(now).find(|listed| listed.number == number)

@@ -6,7 +6,7 @@ use longshore_core::machine::LogTime;
 
 use super::job::{DataJob, EndedJob, Task};
 use super::mirror::{CopyFaultKind, MirroredImage};
-use super::record::{AutoFailover, RetainedGeneration, Session};
+use super::record::{AutoFailover, Retained, RetainedGeneration, Session};
 use crate::operations::Kept;
 
 /// The `max_loss` of a project that has only `mirror: true`. No point is ever that recent.
@@ -83,6 +83,19 @@ impl Session {
         })
     }
 
+    /// The same, while no point has later data. If the present home is lost, nothing else has
+    /// those writes. So its host keeps it past its expiry while that home is silent.
+    pub fn last_resort(&self) -> Option<&RetainedGeneration> {
+        let saved_ms = self.newest().map(|point| point.unix_ms);
+        self.generation_before_the_promotion().filter(|generation| saved_ms < generation.replaced_ms)
+    }
+
+    /// The retained generations of which a point can be made.
+    pub fn savable_generations(&self, now: LogTime) -> impl Iterator<Item = &RetainedGeneration> {
+        let overdue = self.last_resort().filter(|generation| generation.until <= now);
+        self.generations.available(now).chain(overdue)
+    }
+
     /// Whether an image has become [spare](MirroredImage::is_spare) after `time`. It takes up its
     /// room until the next point.
     pub fn has_spare_image_since(&self, time: LogTime) -> bool {
@@ -123,6 +136,29 @@ impl Session {
                 }
             }
         }
+    }
+
+    /// The retained volumes on `node` that have expired from `earliest` until `now`. Those of a
+    /// spare image with a later point count however early they have expired: their host has often
+    /// just rebooted, and needs the room for a mirror.
+    pub fn expired_volumes(
+        &self,
+        node: NodeId,
+        earliest: LogTime,
+        now: LogTime,
+        responds: impl Fn(NodeId) -> bool,
+    ) -> Vec<&Retained> {
+        let newest = self.newest().map(|point| point.taken);
+        let needed = if self.home.is_some_and(responds) { None } else { self.last_resort() };
+        let is_expired = |old: &&Retained| {
+            if needed.is_some_and(|generation| generation.has(node, &old.volume)) {
+                return false;
+            }
+            let image = self.image_with(node, &old.volume);
+            let is_replaced = image.is_some_and(|image| *image.is_spare && newest > Some(image.since));
+            old.until.is_some_and(|until| until <= now && (earliest <= until || is_replaced))
+        };
+        self.retained.iter().filter(|old| old.node == node).filter(is_expired).collect()
     }
 
     /// Call it at the end of each job. An image is no spare one if the project has not come up on

@@ -37,7 +37,10 @@ impl Points {
         info: &SessionInfo,
         image: &MirroredImage,
     ) -> Option<NodeId> {
-        let node = self.mirror_to_join(&info.session.name, image).filter(|_| info.session.job.is_none())?;
+        if info.session.job.is_some() {
+            return None;
+        }
+        let node = self.mirror_to_join(&info.session.name, image)?;
         let is_able = self.responds(node) && self.could_run_on(info, node).await.ok()?;
         let is_candidate = is_able && self.mirror_candidates(info, self.core.me).await.ok()?.contains(&node);
         (is_candidate && self.mirror_room_at(node).await.ok()?.free_bytes >= image.size_bytes).then_some(node)

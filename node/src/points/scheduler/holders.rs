@@ -117,11 +117,3 @@ fn spare_holder(point: &Point, nodes: &Nodes) -> Option<NodeId> {
     });
     spare.map(|holder| holder.node)
 }
-
-/// A node that has left the fleet cannot report that it has removed its retained volumes.
-pub(super) fn forget_volumes_of_former_members(session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
-    // A volume without `until` is one that the session's data job is filling.
-    let gone =
-        session.retained.iter().filter(|old| old.until.is_some() && !nodes.members.contains(&old.node));
-    gone.map(|old| SessionChange::Forget { node: old.node, volume: old.volume.clone() }).collect()
-}

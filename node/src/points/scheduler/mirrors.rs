@@ -40,9 +40,8 @@ impl Scheduler {
         }
     }
 
-    /// Reminds the nodes whose copies of mirrored images may lag behind the record. Returns the
-    /// changes that forget what former members had.
-    pub(super) fn remind_mirrors(&self, session: &Session, nodes: &Nodes) -> Vec<SessionChange> {
+    /// Reminds the nodes whose copies of mirrored images may lag behind the record.
+    pub(super) fn remind_mirrors(&self, session: &Session, nodes: &Nodes) {
         let is_leaving = |node: NodeId| nodes.draining.contains(&node) || !nodes.is_reliable(node);
         let losing_mirrors = session.mirroring.images.iter().filter(|image| {
             image.mirror().is_some_and(is_leaving)
@@ -55,6 +54,5 @@ impl Scheduler {
                 self.points.remind(node, &session.name, Duty::Mirror);
             }
         }
-        session.forget_copies_on(|node| !nodes.members.contains(&node))
     }
 }

@@ -21,7 +21,6 @@ use longshore_model::partition::PartitionState;
 use longshore_model::sessions::*;
 use parking_lot::Mutex;
 
-use self::holders::forget_volumes_of_former_members;
 use super::Points;
 use super::calls::Duty;
 use super::defaults::awaits_deploy;
@@ -131,8 +130,9 @@ impl Scheduler {
             if pass.is_thorough {
                 self.remind_keepers(session, pass);
                 changes.extend(self.holder_changes(session, pass.nodes));
-                changes.extend(self.remind_mirrors(session, pass.nodes));
-                changes.extend(forget_volumes_of_former_members(session, pass.nodes));
+                self.remind_mirrors(session, pass.nodes);
+                let is_gone = |node| !pass.nodes.members.contains(&node);
+                changes.extend(session.forget_former_members(is_gone, pass.now));
             }
             self.remind_of_conversion(session, pass);
             self.remind_of_mode(session, pass);

@@ -75,13 +75,13 @@ impl NodeApi {
         let caches = self.work.points.kept_caches(&session.name);
 
         let mut views = Vec::new();
-        for generation in session.generations.available(info.now) {
+        for generation in session.savable_generations(info.now) {
             let mut view =
                 self.generation_view(generation.number, generation.home, generation.start.as_ref());
             view.undo = session.generations.undo == Some(generation.number);
             view.replaced_at_ms = generation.replaced_ms;
             view.lacks_since_at_ms = session.diverged_ms(generation);
-            view.expires_in_ms = Some(generation.until.0 - info.now.0);
+            view.expires_in_ms = Some(generation.until.0.saturating_sub(info.now.0));
             view.volumes = volume_views(&info, &projects, generation.home, &generation.volumes);
             if has_cache_keys(session, generation) && !has_only_moved(session) {
                 view.caches.clone_from(&caches);
@@ -124,7 +124,7 @@ impl NodeApi {
         let listing = format!("see `longshore project generations {name}`");
 
         let wanted = number.or(session.generations.undo);
-        let Some(found) = session.generations.available(info.now).find(|it| Some(it.number) == wanted) else {
+        let Some(found) = session.savable_generations(info.now).find(|it| Some(it.number) == wanted) else {
             let message = match number {
                 None => return Err(session_error(name, SessionError::NothingToUndo)),
                 Some(number) if number == session.generation() => {

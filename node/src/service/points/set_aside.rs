@@ -1,8 +1,8 @@
 //! Tells which writes failovers have set aside, where they are, and how to read them.
 
 use longshore_api::types::SetAsideWrites;
-use longshore_core::GroupId;
 use longshore_core::machine::LogTime;
+use longshore_core::{GroupId, NodeId};
 use longshore_model::sessions::{Session, SetAside};
 
 use crate::fleet::ring::PartitionReplica;
@@ -49,6 +49,15 @@ impl NodeApi {
         let what = format!("{name} has failed over without its writes on {node} from {from} to {until}");
 
         let retained = session.generations.available(now).find(|it| it.number == generation);
+        let mirror = retained.and_then(|generation| session.leftover_mirror(generation));
+        let in_a_mirror = mirror.filter(|it| self.work.points.is_member(NodeId(it.node))).map(|mirror| {
+            format!(
+                "the old mirror on {} may have them until that generation expires, in the ext4 image \
+                 mirrors/{}/image of its state directory",
+                self.node_name(NodeId(mirror.node)),
+                mirror.copy
+            )
+        });
         let way = match (point, retained) {
             (Some(point), _) => format!(
                 "the recovery point {point} has them: `longshore point restore {point} --as {name}-{generation}` \
@@ -60,12 +69,13 @@ impl NodeApi {
             ),
             (None, Some(retained)) if self.work.points.is_member(entry.node) => {
                 let days = (retained.until.0 - now.0).div_ceil(24 * 3_600_000);
+                let other = in_a_mirror.map(|text| format!("; {text}")).unwrap_or_default();
                 format!(
                     "the fleet saves them as a recovery point if {node} returns within {days} days; see \
-                     `longshore project generations {name}`"
+                     `longshore project generations {name}`{other}"
                 )
             }
-            (None, _) => "the fleet no longer has them".to_owned(),
+            (None, _) => in_a_mirror.unwrap_or_else(|| "the fleet no longer has them".to_owned()),
         };
         let remedy = format!("{way}; to accept the loss, run `longshore project accept {name}`");
         Problem::new(Code::WritesSetAside, what, remedy).about([name])

@@ -97,6 +97,21 @@ impl Operator<'_> {
         Ok(places)
     }
 
+    /// Each is the last copy of a retained generation.
+    async fn mirrors_of_removed_homes(&self) -> Outcome<Vec<CopyId>> {
+        let generations = self.client()?.list_generations(PROJECT).await?;
+        let volumes = Vec::from_iter(generations.iter().flat_map(|it| &it.volumes).map(|it| &it.on_engine));
+        let copies = mirrors::copies();
+        let is_a_removed_home = |copy: CopyId| {
+            let mut removed =
+                copies.iter().filter(|it| it.copy == copy && self.removed.borrow().contains(&it.host));
+            removed.any(|home| home.volumes.iter().any(|volume| volumes.contains(&volume)))
+        };
+        let follows_one =
+            |copy: &&CopySight| copy.status.is_some_and(|it| is_a_removed_home(it.record.home.copy));
+        Ok(copies.iter().filter(follows_one).map(|copy| copy.copy).collect())
+    }
+
     /// Returns the volumes of all generations. Fails unless the hosts serve just the needed copies.
     async fn check_settled(&self) -> Outcome<Vec<Place>> {
         let mirror = self.check_as_declared().await?;
@@ -111,7 +126,9 @@ impl Operator<'_> {
         // A home that cannot mount leaves its mirror alone, which may have the only good data.
         let harmed = homes.iter().filter(|home| home.is_harmed);
         let spare = harmed.filter_map(|home| Some(home.status?.record.mirror?.copy));
-        self.check_no_others(&Vec::from_iter(homes.iter().map(|home| home.copy).chain(mirror).chain(spare)))?;
+        let mut needed = Vec::from_iter(homes.iter().map(|home| home.copy).chain(mirror).chain(spare));
+        needed.extend(self.mirrors_of_removed_homes().await?);
+        self.check_no_others(&needed)?;
         Ok(places)
     }
 

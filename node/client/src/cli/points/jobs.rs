@@ -113,8 +113,12 @@ pub(super) async fn finish(cli: &mut CliContext<'_>, plan: &JobPlan, args: JobAr
     let places = project.as_ref().map(project_view::whereabouts).filter(|_| has_folders).unwrap_or_default();
     let warnings = project.as_ref().map(project_view::warnings).unwrap_or_default();
     let mirror = known_mirror(cli, &view.name).await;
-    // A move to the mirror frees the old volumes within moments.
-    let can_undo = job.kind != JobKind::Move || mirror.state == MirrorState::Off;
+    let can_undo = match (job.kind, &plan.from) {
+        // A move to the mirror frees the old volumes within moments.
+        (JobKind::Move, _) => mirror.state == MirrorState::Off,
+        (JobKind::Failover, Some(from)) => !is_removed(cli, from).await,
+        _ => true,
+    };
     cli.show(args.format, &view, |view, _| render::done(plan, view, &job, can_undo) + &places + &warnings)?;
 
     // New volumes begin without a mirror.
@@ -124,6 +128,10 @@ pub(super) async fn finish(cli: &mut CliContext<'_>, plan: &JobPlan, args: JobAr
             .report(&format!("note: {name} is not mirrored yet; see `longshore project mirror {name}`\n"));
     }
     Ok(())
+}
+
+async fn is_removed(cli: &CliContext<'_>, host: &str) -> bool {
+    cli.client.list_nodes().await.is_ok_and(|list| list.nodes.iter().all(|node| node.name != host))
 }
 
 /// Ends the job of a session, and says which data that leaves it with.

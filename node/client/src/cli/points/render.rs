@@ -147,7 +147,7 @@ pub(super) fn done(plan: &JobPlan, view: &SessionView, job: &JobView, can_undo: 
     let name = &view.name;
     let runs = format!("{name} runs on {}, after {}", job.node, took(job));
     match &plan.from {
-        Some(from) if plan.kind == JobKind::Failover => {
+        Some(from) if can_undo && plan.kind == JobKind::Failover => {
             format!(
                 "{runs}; once {from} is back, `longshore project undo {name}` returns to the old volumes\n"
             )

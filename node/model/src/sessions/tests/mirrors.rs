@@ -326,7 +326,7 @@ fn nothing_of_a_former_member_stays_on_record_but_the_present_image() {
     let forget = |log: &mut Log, gone: NodeId| {
         // An image that goes leaves a discarded copy.
         for _ in 0..2 {
-            for change in log.info().session.forget_copies_on(|node| node == gone) {
+            for change in log.info().session.forget_former_members(|node| node == gone, log.at.time) {
                 log.change(change).unwrap();
             }
         }
@@ -345,6 +345,24 @@ fn nothing_of_a_former_member_stays_on_record_but_the_present_image() {
     forget(&mut log, HOME);
     let homes = Vec::from_iter(log.info().session.mirroring.images.iter().map(MirroredImage::home));
     assert_eq!((homes, log.discarded()), (vec![OTHER], Vec::new()));
+}
+
+#[test]
+fn mirror_of_a_removed_home_stays_after_a_failover_to_a_point_until_it_expires() {
+    let mut log = Log::mirrored();
+    log.take_point();
+    log.begin(Task::Failover { is_off: true }, NodeId(9)).unwrap();
+    log.until(None);
+    let generation = log.info().session.generations.get(2).unwrap().clone();
+    let mut forget_home_at = |now| {
+        for change in log.info().session.forget_former_members(|node| node == HOME, now) {
+            log.change(change).unwrap();
+        }
+        (log.info().session.leftover_mirror(&generation).map(|it| it.copy), log.discarded().contains(&MIRROR))
+    };
+
+    assert_eq!(forget_home_at(LogTime(generation.until.0 - 1)), (Some(MIRROR), false));
+    assert_eq!(forget_home_at(generation.until), (None, true));
 }
 
 #[test]
@@ -422,6 +440,42 @@ fn move_to_the_mirror_copies_nothing_and_frees_the_old_image_after_the_next_poin
     assert!(log.keeps_the_old_image());
     log.take_later_point();
     assert!(!log.keeps_the_old_image());
+}
+
+#[test]
+fn only_a_spare_image_goes_although_it_has_expired_before_its_node_started() {
+    let mut log = Log::mirrored();
+    log.schedule_points();
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    log.until(Some(Step::Switch));
+    log.finish_promotion();
+    log.take_later_point();
+
+    let session = log.info().session;
+    let started = LogTime(session.retained.iter().filter_map(|old| old.until).max().unwrap().0 + 1);
+    let are_in_an_image = |earliest| {
+        let expired = session.expired_volumes(HOME, earliest, started, |_| true);
+        Vec::from_iter(expired.iter().map(|old| session.image_with(HOME, &old.volume).is_some()))
+    };
+    assert_eq!(are_in_an_image(started), [true]);
+    assert_eq!(are_in_an_image(LogTime(0)), [false, true], "the conversion has left a plain volume");
+}
+
+#[test]
+fn old_image_outlasts_its_expiry_while_the_new_home_is_silent_and_has_made_no_point() {
+    let mut log = Log::mirrored();
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    log.until(Some(Step::Switch));
+    log.finish_promotion();
+    log.at.time = log.info().session.generations.get(2).unwrap().until;
+
+    let session = log.info().session;
+    let removes_the_image = |home_responds: bool| {
+        let expired = session.expired_volumes(HOME, LogTime(0), log.at.time, |_| home_responds);
+        expired.iter().any(|old| session.image_with(HOME, &old.volume).is_some())
+    };
+    assert_eq!([true, false].map(removes_the_image), [true, false]);
+    assert_eq!(Vec::from_iter(session.savable_generations(log.at.time).map(|it| it.number)), [2]);
 }
 
 #[test]
