@@ -6,6 +6,7 @@ import time
 
 from checks import eventually, same, says
 from compose_project import Project, commands_in, number_of
+from image_hosts import service
 from mirror_hosts import MirrorHosts
 
 HOSTS = 3
@@ -265,6 +266,27 @@ def check_removed_home_cannot_reach_its_mirror(hosts):
     hosts.lose(home)
     follow_the_failover_in(shop, shop.until("home_silent")["hint"])
     shop.require_all_writes()
+
+
+def check_up_says_when_services_without_data_wait_for_a_removal(hosts):
+    shop = guarded_shop(hosts)
+    shop.settings["failover"] = {"without_data": "manual"}
+    shop.services["worker"] = service(image=hosts.shell_image)
+    says(said := shop.up(), "do not follow a failover to the mirror")
+    shop.until_guarded()
+    home, mirror = shop.home(), shop.mirror()
+    removal = f"longshore node rm p{home}"
+    says(said + shop.attempt(f"what-if dies p{home}").stdout, "has services without data that wait", removal)
+
+    hosts.lose(home)
+    eventually(lambda: shop.running_on() == {mirror})
+    eventually(lambda: removal in hosts.attempt_on(mirror, "status").stdout)
+    hosts.remove_dead(home)
+    eventually(lambda: shop.attempt("exec worker true").returncode == 0)
+
+    del shop.settings["failover"]
+    says(shop.up(), "can run twice")
+    assert "without_data" not in shop.up()
 
 
 def check_mirror_of_a_removed_home_outlasts_a_failover_to_a_backup(hosts):

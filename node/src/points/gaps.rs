@@ -254,7 +254,7 @@ impl Points {
             return Some(Finding::warning(what, FailoverCommand::new(examined.name).to_string()));
         }
 
-        let what = format!("it is failing over from {from} to {to}, and {freshness}");
+        let what = host_loss::failing_over(&from, &to, &freshness);
         Some(Finding::warning(what, examined.command("project inspect")))
     }
 

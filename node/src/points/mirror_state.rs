@@ -410,7 +410,12 @@ impl Situation {
             }
             Some(command) => {
                 let command = FailoverCommand { confirmed_off: true, ..command };
-                format!("bring {name} back; or switch it off, and run `{command}`")
+                let by_hand = format!("bring {name} back; or switch it off, and run `{command}`");
+                if self.facts.image.as_ref().is_some_and(|image| image.record.may_promote()) {
+                    format!("wait for the automatic failover; if `longshore status` shows none, {by_hand}")
+                } else {
+                    by_hand
+                }
             }
         };
         Verdict::new(MirrorState::HomeSilent, format!("{name} {DOES_NOT_RESPOND}"))

@@ -148,7 +148,16 @@ impl Outcome<'_> {
             None if let Some(why) = refusal => (format!("stays down: {why}"), ""),
             None if let Some(cause) = self.why_its_volumes_stay() => cause,
             None if application.copy.project().is_some_and(Project::is_exclusive) => {
-                plain("waits for its host, so that it never runs twice", "a file without `failover: manual`")
+                if self.course.target.is_some() {
+                    let what =
+                        "has services without data that wait for its host, so that they never run twice";
+                    plain(what, "a file without `failover: {without_data: manual}`")
+                } else {
+                    plain(
+                        "waits for its host, so that it never runs twice",
+                        "a file without `failover: manual`",
+                    )
+                }
             }
             None => {
                 let why = self

@@ -179,6 +179,11 @@ impl Outcome<'_> {
         let (Course { situation, application, .. }, name) = (&self.course, &self.view.name);
         situation.lost_groups.is_empty().then_some(())?;
         let returns = |outcome: Outcome<'_>| outcome.view.comeback != Comeback::WhenYouAct;
+        // Its data fails over by itself, and its other services wait for the removal.
+        let is_exclusive = application.copy.project().is_some_and(|it| it.is_exclusive());
+        if is_exclusive && self.course.target.is_some() {
+            return Some(format!("longshore node rm {}", situation.hosts.name(application.home()?)));
+        }
         if let Some(promotion) = self.course.promotion() {
             let mut course = Course::new(situation, application);
             course.restore(promotion);

@@ -160,7 +160,10 @@ fn a_run_stays_down_if_its_volume_is_lost_with_a_removed_node() {
     leaves.fails(1, &["db (volume \"data\")"], &["--force"]);
     db.kill_host();
     let removed = db.cli(&["node", "rm", &name, "--force", "--yes"]);
-    assert!(removed.ok().contains("down for good, with their volumes: db (volume \"data\")"), "{removed}");
+    assert!(
+        removed.ok().contains("down for good without a failover, with their volumes: db (volume \"data\")"),
+        "{removed}"
+    );
     pause(REPLACED_WITHIN);
     db.assert_nowhere_else();
     let lost = format!("volume \"data\" was lost with node {name}");

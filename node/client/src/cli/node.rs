@@ -302,7 +302,10 @@ fn losses(loss: &LossView) -> Vec<String> {
         ));
     }
     if !loss.staying.is_empty() {
-        lines.push(format!("down for good, with their volumes: {}", staying_in_words(&loss.staying)));
+        lines.push(format!(
+            "down for good without a failover, with their volumes: {}",
+            staying_in_words(&loss.staying)
+        ));
     }
     match loss.parts {
         Some(0) => {}

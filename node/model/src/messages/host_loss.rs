@@ -4,6 +4,7 @@
 use std::fmt;
 
 const FAILOVER: &str = "longshore project failover ";
+const FAILING_OVER: &str = "it is failing over from ";
 
 /// How a host is away if nothing is heard from it.
 pub const DOES_NOT_RESPOND: &str = "does not respond";
@@ -19,6 +20,16 @@ pub fn was_not_needed(error: &str) -> bool {
 /// Says `how` the host is away, and then the `state` of the project's recovery points.
 pub fn host_is_away(host: &str, how: &str, state: &str) -> String {
     format!("{host} {how}, and {state}")
+}
+
+/// Says that a failover is under way, and then the `state` of the project's recovery points.
+pub fn failing_over(from: &str, to: &str, state: &str) -> String {
+    format!("{FAILING_OVER}{from} to {to}, and {state}")
+}
+
+/// Whether a sentence from [`about_containers`] is one of [`failing_over`].
+pub fn says_failing_over(sentence: &str) -> bool {
+    sentence.split_once(": ").is_some_and(|(_containers, what)| what.starts_with(FAILING_OVER))
 }
 
 /// Puts the names of a project's containers with data before a sentence about that data.

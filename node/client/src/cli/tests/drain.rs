@@ -184,7 +184,7 @@ fn removal_by_force_shows_what_is_lost() {
     let removed = ask("y\n");
     assert_eq!(removed.ok(), format!("n2 (beta) was removed\n{lost}"));
     let removed = site.run(&["node", "rm", "gamma", "--force", "--yes"]);
-    let lost = "  down for good, with their volumes: db (volume \"data\")\n";
+    let lost = "  down for good without a failover, with their volumes: db (volume \"data\")\n";
     assert_eq!(removed.ok(), format!("n3 (gamma) was removed\n{lost}"));
     assert!(site.fleet.calls().contains(&"remove_node gamma by force".to_owned()));
 }

@@ -26,7 +26,18 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 const PROXIES_ASKED_MAX: usize = 8;
 
 /// The host of a service whose containers are all on absent hosts.
-fn awaited_host<'a>(runs: impl Iterator<Item = &'a Kept>, absent: &BTreeSet<NodeId>) -> Option<NodeId> {
+fn awaited_host<'a>(
+    project: &Project,
+    runs: impl Iterator<Item = &'a Kept>,
+    absent: &BTreeSet<NodeId>,
+) -> Option<NodeId> {
+    // After a failover of its data, the log has released these containers, and has no new ones yet.
+    if project.is_exclusive()
+        && let Some(host) = project.vacated.intersection(absent).next()
+    {
+        return Some(*host);
+    }
+
     let mut hosts: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for run in runs.filter(|run| !run.stopped) {
         let Some(setup) = run.service() else { continue };
@@ -148,7 +159,7 @@ impl NodeApi {
             match self.router.serving_replica(group) {
                 Some(replica) => replica.with_state(|state| {
                     for project in state.projects().all().filter(|it| !it.is_test()) {
-                        let host = awaited_host(state.operations().of_project(&project.name), away);
+                        let host = awaited_host(project, state.operations().of_project(&project.name), away);
                         all.extend(host.map(|host| stranded(project, host)));
                     }
                 }),
@@ -158,7 +169,10 @@ impl NodeApi {
         }
         if let Ok(Ok(infos)) = Runtime::timeout(ASK_TIMEOUT, self.router.projects_of(&far)).await {
             for info in infos {
-                all.extend(awaited_host(info.runs.iter(), away).map(|host| stranded(&info.project, host)));
+                all.extend(
+                    awaited_host(&info.project, info.runs.iter(), away)
+                        .map(|host| stranded(&info.project, host)),
+                );
             }
         }
         all.sort_by(|a, b| a.name.cmp(&b.name));

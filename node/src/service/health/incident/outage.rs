@@ -148,7 +148,7 @@ impl Outage {
     fn remedy(&self) -> String {
         let members = self.names(|it| it != Absence::Left);
         let Some(first) = members.first() else {
-            return "The data there is lost. Run the command of each project.".to_owned();
+            return "The volumes there have left with it. Run the command of each project.".to_owned();
         };
         let (all, on) = (list_names(&members), self.names(|it| it == Absence::OfNode));
         let back = if on.is_empty() {
@@ -156,7 +156,13 @@ impl Outage {
         } else {
             format!("The proxy of {} still answers: start the node there.", list_names(&on))
         };
-        let otherwise = if self.has_data() {
+        let is_failing_over = |project: &Stranded| match &project.need {
+            Need::Data { gap: Some(gap), .. } => host_loss::says_failing_over(&gap.what),
+            _ => false,
+        };
+        let otherwise = if !self.projects.is_empty() && self.projects.iter().all(is_failing_over) {
+            "Otherwise wait: each project is failing over.".to_owned()
+        } else if self.has_data() {
             format!("Otherwise switch {all} off, and run the command of each project.")
         } else if self.lacks_a_quorum {
             format!("If that is not possible, see `{RECOVER}`.")
@@ -254,6 +260,18 @@ mod tests {
 
     fn commands(outage: &Outage) -> Vec<String> {
         outage.fold(&[]).unwrap().0.projects.into_iter().map(|it| it.command).collect()
+    }
+
+    #[test]
+    fn nobody_is_asked_to_act_while_all_projects_are_failing_over() {
+        let what =
+            host_loss::about_containers(&["db".into()], &host_loss::failing_over("ash", "birch", "so"));
+        let gap = Gap { session: "shop".into(), what, hint: String::new(), is_failure: false };
+        let mut dead =
+            outage(Absence::OfHost, vec![project("shop", Need::Data { gap: Some(gap), plain_run: None })]);
+        assert!(dead.remedy().ends_with("wait: each project is failing over."), "{}", dead.remedy());
+        dead.projects.push(with_data("notes", "longshore project failover notes"));
+        assert!(dead.remedy().ends_with("run the command of each project."), "{}", dead.remedy());
     }
 
     #[test]
