@@ -1,6 +1,7 @@
 //! Reads the top-level `x-longshore`: the project's backups, mirror and failover.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::error::Result;
@@ -11,6 +12,8 @@ use crate::tree::Node;
 const MIRROR_BYTES_MAX: u64 = 16 << 40;
 /// A smaller size is a number whose unit was forgotten.
 const MIRROR_BYTES_MIN: u64 = 1 << 20;
+/// The waits before a failover that a fleet accepts.
+const WAIT_MS: RangeInclusive<u64> = 10_000..=3_600_000;
 
 /// When the containers without data leave a host that does not respond.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -107,6 +110,11 @@ fn wants_mirror(text: &str) -> Parsed<bool> {
     boolean(text).map_err(|_| "is neither true nor false; to reserve space, write `mirror: {size: 50g}`")
 }
 
+fn wait_ms(text: &str) -> Parsed<u64> {
+    let wait_ms = milliseconds(text)?;
+    if WAIT_MS.contains(&wait_ms) { Ok(wait_ms) } else { Err("is not between 10s and 1h") }
+}
+
 fn mirror_size(text: &str) -> Parsed<u64> {
     let size = bytes(text).map_err(|_| "is not a size; write one such as 50g")?;
     match size {
@@ -177,7 +185,7 @@ pub(crate) fn protection(model: &Node) -> Result<Protection> {
         offsite: backup.get("offsite").map(offsite).transpose()?,
         drill_ms: backup.parsed("drill", milliseconds)?,
         max_loss_ms: failover.parsed("max_loss", milliseconds)?,
-        wait_ms: failover.parsed("wait", milliseconds)?,
+        wait_ms: failover.parsed("wait", wait_ms)?,
         is_warm: failover.parsed("standby", is_warm)?,
         has_plain_failover: failover.is_text(),
         has_manual_failover: failover.is_text() && failover.parse(self::failover)? == Failover::Manual,

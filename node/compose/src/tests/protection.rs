@@ -108,6 +108,8 @@ fn mistakes_are_refused_with_their_line() {
         ("{backup: 5m}", "write `backup: {every: 10m}`"),
         ("{backups: true}", "did you mean \"backup\"?"),
         ("{failover: {maxloss: 5m}}", "did you mean \"max_loss\"?"),
+        ("{failover: {wait: 5s}}", "compose.yaml:3: x-longshore.failover.wait: \"5s\" is not between"),
+        ("{failover: {wait: 61m}}", "between 10s and 1h"),
         ("{backup: {offsite: {target: none, daily: 3}}}", "nothing is copied"),
         ("{backup: {offsite: $EMPTY}}", "`target` is missing or empty"),
     ];
