@@ -41,8 +41,7 @@ class InContainer(SqlServer):
         self.client = None
 
     def open(self, docker, container, log):
-        self.execute = [*docker, "exec", "--interactive", container]
-        command = [*self.execute, *self.shell]
+        command = [*docker, "exec", "--interactive", container, *self.shell]
         self.client = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
         self.recover()
 
@@ -66,9 +65,10 @@ class PostgresRows(InContainer, Postgres):
     shell = ("psql", "-XqAt", "-F\t", "-vON_ERROR_STOP=1", *address)
 
     def check(self):
-        options = ["--install-missing", "--heapallindexed", "--parent-check", *self.address]
-        checked = subprocess.run([*self.execute, "pg_amcheck", *options], stdin=subprocess.DEVNULL, capture_output=True)
-        assert checked.returncode == 0, checked
+        # Through the open shell, since an engine refuses another `exec` while a backup pauses the container.
+        options = " ".join(["--install-missing", "--heapallindexed", "--parent-check", *self.address])
+        result = self.query(f"\\! pg_amcheck {options} </dev/null 2>&1 && echo intact\n")
+        assert result == [["intact"]], result
         return self.read_slots()
 
 
