@@ -38,7 +38,7 @@ pub struct Mirroring {
     pub images: Vec<MirroredImage>,
     /// The copies that their nodes have yet to delete. Nothing else lets a node delete one.
     pub discarded: Vec<DiscardedCopy>,
-    /// The last conversion, if it has failed.
+    /// The last conversion, if it has failed, and no job has replaced the volumes since.
     pub failed_conversion: Option<FailedConversion>,
 }
 

@@ -161,6 +161,9 @@ impl Session {
             let was_disruptive = !matches!(job.step, Step::Capture | Step::Validate | Step::Fill);
             self.mirroring.failed_conversion =
                 error.map(|error| FailedConversion { error: error.clone(), ended: now, was_disruptive });
+        } else if error.is_none() && job.task.steps().contains(&Step::Switch) {
+            // The failure was about the volumes that this job has replaced.
+            self.mirroring.failed_conversion = None;
         }
 
         self.keep_needed_images(job, error.is_some());

@@ -179,6 +179,21 @@ fn conversion_that_has_stopped_the_containers_is_not_repeated_soon() {
 }
 
 #[test]
+fn failed_conversion_is_forgotten_after_a_move() {
+    let mut log = Log::new();
+    log.set_mirror(Some(MirrorSetting::default()));
+    log.begin_without_a_point(Task::Move, None).unwrap();
+    log.until(Some(Step::CatchUp));
+    log.report(Report::Failed { error: "no room".into(), may_pass: false }).unwrap();
+
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    log.fill_image(FIRST);
+    assert!(log.info().session.mirroring.failed_conversion.is_some());
+    log.until(None);
+    assert_eq!(log.info().session.mirroring.failed_conversion, None);
+}
+
+#[test]
 fn restore_fills_a_new_image_and_an_undo_returns_to_the_old_one() {
     let mut log = Log::mirrored();
     log.begin(Task::Restore, HOME).unwrap();
