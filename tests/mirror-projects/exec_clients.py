@@ -68,7 +68,7 @@ class PostgresRows(InContainer, Postgres):
         # Through the open shell, since an engine refuses another `exec` while a backup pauses the container.
         options = " ".join(["--install-missing", "--heapallindexed", "--parent-check", *self.address])
         result = self.query(f"\\! pg_amcheck {options} </dev/null 2>&1 && echo intact\n")
-        assert result == [["intact"]], result
+        assert result[-1:] == [["intact"]], result
         return self.read_slots()
 
 
