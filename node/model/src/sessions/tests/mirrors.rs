@@ -479,6 +479,7 @@ fn only_a_spare_image_goes_although_it_has_expired_before_its_node_started() {
 #[test]
 fn old_image_outlasts_its_expiry_while_the_new_home_is_silent_and_has_made_no_point() {
     let mut log = Log::mirrored();
+    log.at.time = LogTime(point().unix_ms + 1_000);
     log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
     log.until(Some(Step::Switch));
     log.finish_promotion();
