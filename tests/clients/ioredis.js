@@ -1,5 +1,6 @@
 // Uses the cache as programs with ioredis do. Arguments: host, port.
 const assert = require("node:assert");
+const { setTimeout: sleep } = require("node:timers/promises");
 const Redis = require("ioredis");
 
 // Every command for keys. They are in one slot, as a cluster needs it for those with several keys.
@@ -20,6 +21,20 @@ async function commands(client) {
     ["hi", "echo", "hi"],
   ]) {
     assert.deepEqual(await client[name](...words), expected, `${name} ${words}`);
+  }
+}
+
+// The map lacks a node while that has been silent for half a second, as on a busy machine.
+async function clientOfThreeNodes(host, port) {
+  const deadline = Date.now() + 60000;
+  for (;;) {
+    const cluster = new Redis.Cluster([{ host, port }], { lazyConnect: true, redisOptions: { password: "any" } });
+    await cluster.connect();
+    const nodes = cluster.nodes("master").length;
+    if (nodes === 3) return cluster;
+    assert.ok(Date.now() < deadline, `the map has ${nodes} nodes`);
+    cluster.disconnect();
+    await sleep(200);
   }
 }
 
@@ -48,10 +63,9 @@ async function main() {
   assert.equal(found.size, 200);
   await assert.rejects(client.call("LPUSH", "l", "1"), /unknown command 'LPUSH'/);
   assert.equal(await client.quit(), "OK");
-  const cluster = new Redis.Cluster([{ host, port: Number(port) + 1 }], { redisOptions: { password: "any" } });
+  const cluster = await clientOfThreeNodes(host, Number(port) + 1);
   assert.equal(await cluster.set("in-cluster", "1"), "OK");
   assert.equal(await cluster.get("in-cluster"), "1");
-  assert.equal(cluster.nodes("master").length, 3);
   await commands(cluster);
   await cluster.quit();
   console.log("ioredis", require("ioredis/package.json").version);

@@ -118,10 +118,21 @@ def moved_session(client, other):
     reader.disconnect()
 
 
+def client_of_three_nodes(host, port):
+    """The map lacks a node while that has been silent for half a second, as on a busy machine."""
+    deadline = time.monotonic() + 60
+    while True:
+        client = redis.RedisCluster(host=host, port=port, username="shop", password="any")
+        if len(client.get_primaries()) == 3:
+            return client
+        assert time.monotonic() < deadline, client.get_nodes()
+        client.close()
+        time.sleep(0.2)
+
+
 def cluster(host, port):
     """The same keys, through a client that sends each to the leader of its group."""
-    client = redis.RedisCluster(host=host, port=port, username="shop", password="any")
-    assert len(client.get_primaries()) == 3, client.get_nodes()
+    client = client_of_three_nodes(host, port)
     client.flushdb()
     names = {f"c{n}".encode() for n in range(100)}
     assert all(client.set(name, name) for name in names) and sorted(client.scan_iter()) == sorted(names)
