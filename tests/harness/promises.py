@@ -228,7 +228,8 @@ class History:
         lost = [it for it in lost if not any(by.back_to - 1 <= it.ended and it.began <= by.ended for by in restores)]
         if not lost:
             return
-        first, last = min(it.ended for it in lost), max(it.ended for it in lost)
+        written = [self.written_by(it, since, read_at) for it in lost]
+        first, last = min(written), max(written)
         what = f"{len(lost)} acknowledged rows of {last - first:.0f} s are lost"
         homes = {it.host for it in self.runs if it.application == application and it.has_data and it.ended >= since}
         if application in self.mirrored:
@@ -240,6 +241,12 @@ class History:
         for told in (it for it in self.forecasts if it.application == application and it.loss in recent):
             if told.comeback == "by_itself" and last - first > told.loss_max_s:
                 yield Violation("What-if", application, first, f"{what}, and not at most {told.loss_max_s:.0f} s")
+
+    def written_by(self, lost: Request, since: float, until: float) -> float:
+        """When a lost row was written at the latest. Its reply can arrive long after its database was frozen."""
+        writers = (it for it in self.runs if it.application == lost.application and it.has_data)
+        stopped = max((it.writes_until() for it in writers if since <= it.ended < until), default=math.inf)
+        return min(lost.ended, stopped) if lost.began <= stopped else lost.ended
 
     def one_writer(self, since: float, until: float) -> Iterator[Violation]:
         writers = sorted((it for it in self.runs if it.has_data and it.ended >= since), key=lambda it: it.began)

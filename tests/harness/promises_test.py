@@ -41,6 +41,13 @@ class Promises(unittest.TestCase):
         self.assertEqual(broken(shop(fault(Kind.POWER, 1)), lost=range(90, 100)), ["Data"])
         self.assertEqual(broken(shop(fault(Kind.LINK, 1, 2), moves_at=110), lost=range(90, 100)), ["Data", "Uptime"])
 
+    def test_loss_is_measured_until_the_last_write_and_not_its_late_reply(self) -> None:
+        for frozen_since, expected in [(99.05, []), (104, ["Data"])]:
+            history = shop(fault(Kind.POWER, 1), moves_at=110)
+            history.runs[0].frozen_since = frozen_since
+            history.requests[99].ended = 105
+            self.assertEqual(broken(history, lost=range(42, 100)), expected)
+
     def test_failover_to_a_mirror_loses_no_row(self) -> None:
         for lost, expected in [(range(0), []), (range(99, 100), ["Data"])]:
             history = shop(fault(Kind.POWER, 1), moves_at=110)
