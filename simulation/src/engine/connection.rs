@@ -325,13 +325,7 @@ impl ContainerEngine for Connection {
     }
 
     fn list_volumes(&self) -> BoxFuture<'_, Answer<Vec<ListedVolume>>> {
-        let host = self.engine.clone();
-        self.call(|engine| async move {
-            let mut volumes = engine.list_volumes().await?;
-            // The fake engine does not learn that a node has removed a volume.
-            volumes.retain(|volume| !host.can_mirror() || host.has(&volume.name));
-            Ok(volumes)
-        })
+        self.call(|engine| async move { engine.list_volumes().await })
     }
 
     fn find_volume(&self, volume: &str) -> BoxFuture<'_, Answer<Option<ListedVolume>>> {

@@ -204,6 +204,7 @@ impl VolumeHost for HostEngine {
                 return Err(VolumeError::InUse(volume.to_owned()));
             }
             self.remove_bind(volume);
+            self.shared.fake.remove_volume(volume);
             let mut state = self.shared.volumes.0.lock();
             state.by_name.remove(volume);
             state.labels.remove(volume);

@@ -151,6 +151,10 @@ impl Containers {
         self.changes.extend(unused.map(Changed::Volume));
     }
 
+    pub(super) fn remove_volume(&mut self, name: &str) {
+        self.changes.extend(self.named_volumes.take(name).map(Changed::Volume));
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &FakeContainer> {
         self.by_name.values()
     }

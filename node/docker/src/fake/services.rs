@@ -90,6 +90,11 @@ impl FakeEngine {
         self.change(|state, _| state.containers.prune());
     }
 
+    /// Like `docker volume rm` of a named volume that no container has.
+    pub fn remove_volume(&self, volume: &str) {
+        self.change(|state, _| state.containers.remove_volume(volume));
+    }
+
     /// The labels of a container, also while the engine is down. Empty: there is no such container.
     pub fn labels_of(&self, container: &str) -> std::collections::BTreeMap<String, String> {
         self.state.lock().containers.get(container).map(|it| it.labels()).unwrap_or_default()

@@ -215,8 +215,12 @@ impl HostEngine {
     pub(crate) fn prune_binds(&self) {
         self.fault("prune binds");
         with(|mirrors| {
-            let binds = mirrors.host(self.host()).binds.iter_mut();
-            binds.for_each(|(name, bind)| bind.is_pruned |= !self.is_named(name));
+            for (name, bind) in &mut mirrors.host(self.host()).binds {
+                if !self.is_named(name) {
+                    bind.is_pruned = true;
+                    self.shared.fake.remove_volume(name);
+                }
+            }
         });
     }
 
