@@ -129,6 +129,27 @@ def check_home_goes_on_without_a_silent_mirror(scene):
     return f"longest waits {stalls[0]:.2f} and {stalls[1]:.2f} s"
 
 
+def open_loop_devices(copy):
+    files = (file.readlink() for process in copy.processes() for file in Path(f"/proc/{process}/fd").iterdir())
+    return {file for file in files if file.match("/dev/loop[0-9]*")}
+
+
+def check_stalled_view_holds_up_no_other_image(scene):
+    """It keeps other programs from the first free loop device, so no other test may run beside it."""
+    folder = scene.folder()
+    (folder / "other").mkdir()
+    with Pair(scene.longshore, folder, "automatic") as stalled:
+        stalled.has_majority = False
+        signal_all(stalled.mirror.processes(), signal.SIGSTOP)
+        (stalled.home.files / "note").write_text("for the next sync")
+        until("a sync to wait", lambda: "the mirror is silent" in stalled.home.log.read_text())
+        stalled.home.order({"take_view": {"id": 1}})
+        until("the view to take a device", lambda: len(open_loop_devices(stalled.home)) == 2)
+
+        with Pair(scene.longshore, folder / "other"):
+            assert not stalled.home.look()["view"]["is_mounted"], "the view has not stalled"
+
+
 def check_catch_up_sends_only_what_has_changed(scene):
     with Pair(scene.longshore, scene.folder()) as pair:
         data = pair.home.files / "data"

@@ -27,7 +27,7 @@ const FORMAT_OPTIONS: &str = "nodiscard,lazy_itable_init=1,lazy_journal_init=1";
 /// A service may have a short `PATH`.
 pub(crate) const PROGRAM_FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
 /// Another program can take a free loop device first.
-const LOOP_ATTEMPTS: u32 = 64;
+const LOOP_ATTEMPTS: usize = 64;
 /// Where the superblock has the two halves of its count of blocks.
 const BLOCK_COUNT_OFFSETS: [u64; 2] = [1024 + 0x4, 1024 + 0x150];
 const STATE_OFFSET: u64 = 1024 + 0x3A;
@@ -41,6 +41,19 @@ pub(crate) struct LoopDevice {
     name: String,
     device: File,
     backing: File,
+}
+
+/// Puts a free loop device on `backing`, and opens it for reading.
+///
+/// The kernel syncs `backing` first, which can wait for a silent mirror. It calls the device free
+/// all that time. So the setup is exclusive: other images then pass the device over, and do not wait.
+fn take_loop_device(name: &str, backing: &File) -> io::Result<File> {
+    let path = Path::new("/dev").join(name);
+    let exclusive = OFlags::EXCL.bits().cast_signed();
+    let device = File::options().read(true).write(true).custom_flags(exclusive).open(&path)?;
+    kernel::configure_loop_device(&device, backing)?;
+    // A kernel can be set to mount no device that is open for writing.
+    File::open(&path)
 }
 
 impl LoopDevice {
@@ -65,15 +78,16 @@ impl LoopDevice {
         // The loop device takes the size that the kernel has cached, which is 0 before a `stat`.
         backing.metadata().cannot("read the size of the image")?;
 
-        for _ in 0..LOOP_ATTEMPTS {
-            let name = format!("loop{}", kernel::free_loop_device(&control).cannot("find a loop device")?);
-            let device = options.open(format!("/dev/{name}")).cannot(format_args!("open /dev/{name}"))?;
-            match kernel::configure_loop_device(&device, &backing) {
-                Err(error) if Errno::from_io_error(&error) == Some(Errno::BUSY) => {}
-                configured => {
-                    configured.cannot("set up a loop device, which needs Linux 5.8")?;
-                    // A kernel can be set to mount no device that is open for writing.
-                    let device = File::open(format!("/dev/{name}")).cannot("open the loop device again")?;
+        let first_free = kernel::free_loop_device(&control).cannot("find a loop device")?;
+        let is_unused = |number: &i32| !Path::new(&format!("/sys/block/loop{number}/loop")).exists();
+        for number in (first_free..).filter(is_unused).take(LOOP_ATTEMPTS) {
+            let name = format!("loop{number}");
+            kernel::add_loop_device(&control, number).cannot("add a loop device")?;
+            match take_loop_device(&name, &backing) {
+                // The second error is that of a device whose last user is letting go of it.
+                Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::BUSY | Errno::NXIO)) => {}
+                taken => {
+                    let device = taken.cannot(format_args!("set up /dev/{name}, which needs Linux 5.8"))?;
                     return Ok(Self { name, device, backing });
                 }
             }

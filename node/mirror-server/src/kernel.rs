@@ -1,4 +1,4 @@
-//! The calls to the kernel that need `unsafe`: shared memory, and four ioctls.
+//! The calls to the kernel that need `unsafe`: shared memory, and five ioctls.
 
 #![expect(unsafe_code, reason = "no safe interface maps a file, or configures a loop device")]
 
@@ -10,12 +10,12 @@ use std::sync::atomic::AtomicU64;
 
 use linux_raw_sys::ioctl::EXT4_IOC_RESIZE_FS;
 use linux_raw_sys::loop_device::{
-    LO_FLAGS_AUTOCLEAR, LO_FLAGS_DIRECT_IO, LOOP_CONFIGURE, LOOP_CTL_GET_FREE, LOOP_SET_CAPACITY,
-    loop_config, loop_info64,
+    LO_FLAGS_AUTOCLEAR, LO_FLAGS_DIRECT_IO, LOOP_CONFIGURE, LOOP_CTL_ADD, LOOP_CTL_GET_FREE,
+    LOOP_SET_CAPACITY, loop_config, loop_info64,
 };
 use longshore_mirror::BLOCK_BYTES;
 use rustix::ffi::c_void;
-use rustix::ioctl::{Ioctl, IoctlOutput, NoArg, Opcode, Setter};
+use rustix::ioctl::{IntegerSetter, Ioctl, IoctlOutput, NoArg, Opcode, Setter};
 use rustix::mm::{MapFlags, ProtFlags};
 
 /// A file in memory, mapped until the process ends: first bytes, then words.
@@ -74,6 +74,19 @@ unsafe impl Ioctl for FreeLoopDevice {
 pub(crate) fn free_loop_device(control: &File) -> io::Result<i32> {
     // SAFETY: see `FreeLoopDevice`.
     Ok(unsafe { rustix::ioctl::ioctl(control, FreeLoopDevice)? })
+}
+
+/// Creates the loop device with this number, unless it exists.
+pub(crate) fn add_loop_device(control: &File, number: i32) -> io::Result<()> {
+    let number = number.cast_unsigned() as usize;
+    // SAFETY: `LOOP_CTL_ADD` takes an integer, and reads no memory.
+    let added = unsafe {
+        rustix::ioctl::ioctl(control, IntegerSetter::<{ LOOP_CTL_ADD as Opcode }>::new_usize(number))
+    };
+    match added {
+        Ok(()) | Err(rustix::io::Errno::EXIST) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Puts a loop device on a file, with direct I/O and blocks of 4 KiB. The device lets go of the
