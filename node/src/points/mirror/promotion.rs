@@ -114,7 +114,11 @@ impl Attempt {
         if has_gone_on_alone && record.in_sync {
             let proposal = Proposal { version: record.version, change: RecordChange::Behind };
             let change = SessionChange::Mirror(MirrorChange::Propose { image: copy, proposal });
-            points.change(&self.info.session.name, change).await?;
+            let proposed = points.change(&self.info.session.name, change).await;
+            // The copy may have proposed the same just before.
+            if proposed.is_err() && image_of(&self.reread().await?)?.record.in_sync {
+                proposed?;
+            }
         }
         Ok(())
     }
