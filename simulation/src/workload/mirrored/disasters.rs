@@ -122,7 +122,7 @@ impl Operator<'_> {
 
     /// The home and the mirror. With automatic failover, it fails until that is armed.
     async fn guarded_pair(&self) -> Outcome<(CopySight, CopySight)> {
-        let pair = self.mirrored_pair().await?;
+        let pair = self.until_mirrored().await?;
         if self.load.failover != Failover::Manual {
             let failover = self.client()?.inspect_session(PROJECT).await?.failover;
             require(failover.is_some_and(|view| view.guarded), "the mirrored project is not armed")?;
@@ -155,7 +155,7 @@ impl Operator<'_> {
     }
 
     pub(super) async fn fail_over_to_a_slow_mirror(&self) -> Outcome {
-        let engine = self.world.engine(self.mirrored_pair().await?.1.host);
+        let engine = self.world.engine(self.until_mirrored().await?.1.host);
         engine.set_lack(Some(Lack::Speed));
         let outcome = self.run_job(job(JobKind::Failover)).await;
         engine.set_lack(None);
@@ -174,7 +174,7 @@ impl Operator<'_> {
 
     /// It succeeds only if a backup is newer than the mirror.
     pub(super) async fn abandon_failover(&self) -> Outcome {
-        let engine = self.world.engine(self.mirrored_pair().await?.1.host);
+        let engine = self.world.engine(self.until_mirrored().await?.1.host);
         engine.set_lack(Some(Lack::AnswerToASeal));
         let outcome = self.run_without_link(JobKind::Failover).await;
         engine.set_lack(None);
@@ -183,7 +183,7 @@ impl Operator<'_> {
 
     /// A home that was mounted would replace a mirror whose host is drained.
     pub(super) async fn harm_home(&self, harm: Harm) -> Outcome {
-        let (home, mirror) = self.mirrored_pair().await?;
+        let (home, mirror) = self.until_mirrored().await?;
         self.tell(MirroredEvent::Forfeited(home.host));
         self.world.engine(home.host).harm(home.copy, harm);
         sleep_global(NOTICED).await;
@@ -197,7 +197,7 @@ impl Operator<'_> {
     }
 
     pub(super) async fn harm_mirror(&self, harm: Harm) -> Outcome {
-        let (_, mirror) = self.mirrored_pair().await?;
+        let (_, mirror) = self.until_mirrored().await?;
         self.world.engine(mirror.host).harm(mirror.copy, harm);
         self.until_as_declared().await
     }
@@ -206,7 +206,7 @@ impl Operator<'_> {
         let off = self.off.borrow_mut().pop();
         let host = match off {
             Some(host) => host,
-            None => self.mirrored_pair().await?.1.host,
+            None => self.until_mirrored().await?.1.host,
         };
         self.world.kill_for_good(host);
         self.removed.borrow_mut().insert(host);

@@ -21,7 +21,7 @@ fn has(copy: &CopySight, place: &Place) -> bool {
 
 impl Operator<'_> {
     /// The home and the mirror. Fails unless all volumes are in one image that is in sync.
-    pub(super) async fn mirrored_pair(&self) -> Outcome<(CopySight, CopySight)> {
+    async fn mirrored_pair(&self) -> Outcome<(CopySight, CopySight)> {
         let places = self.places_at_rest().await?;
         let copies = mirrors::copies();
         let home = copies.iter().find(|copy| places.iter().all(|place| has(copy, place)));
@@ -31,6 +31,11 @@ impl Operator<'_> {
         let member = status.and_then(|status| status.record.mirror).ok_or("the project is not mirrored")?;
         let mirror = copies.iter().find(|copy| copy.copy == member.copy && !copy.is_harmed);
         Ok((home.clone(), mirror.ok_or("the mirror is not mended")?.clone()))
+    }
+
+    /// Waits for [`Self::mirrored_pair`], since a scheduled backup can begin at any moment.
+    pub(super) async fn until_mirrored(&self) -> Outcome<(CopySight, CopySight)> {
+        until(async || self.mirrored_pair().await).await
     }
 
     /// Returns the mirror, if the file has the line. Fails unless the volumes are where it says.
