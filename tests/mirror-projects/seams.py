@@ -282,11 +282,14 @@ def check_up_says_when_services_without_data_wait_for_a_removal(hosts):
     eventually(lambda: shop.running_on() == {mirror})
     eventually(lambda: removal in hosts.attempt_on(mirror, "status").stdout)
     hosts.remove_dead(home)
-    eventually(lambda: shop.attempt("exec worker true").returncode == 0)
+    eventually(lambda: shop.attempt("exec worker busybox true").returncode == 0)
 
     del shop.settings["failover"]
     says(shop.up(), "can run twice")
     assert "without_data" not in shop.up()
+    del shop.services["worker"]
+    shop.type("down")
+    shop.up()
 
 
 def check_mirror_of_a_removed_home_outlasts_a_failover_to_a_backup(hosts):
