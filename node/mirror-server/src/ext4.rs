@@ -46,7 +46,7 @@ pub(crate) struct LoopDevice {
 /// Puts a free loop device on `backing`, and opens it for reading.
 ///
 /// The kernel syncs `backing` first, which can wait for a silent mirror. It calls the device free
-/// all that time. So the setup is exclusive: other images then pass the device over, and do not wait.
+/// all that time. So the setup is exclusive, and other images skip the device.
 fn take_loop_device(name: &str, backing: &File) -> io::Result<File> {
     let path = Path::new("/dev").join(name);
     let exclusive = OFlags::EXCL.bits().cast_signed();
@@ -84,7 +84,7 @@ impl LoopDevice {
             let name = format!("loop{number}");
             kernel::add_loop_device(&control, number).cannot("add a loop device")?;
             match take_loop_device(&name, &backing) {
-                // The second error is that of a device whose last user is letting go of it.
+                // `NXIO`: the last user of the device is releasing it.
                 Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::BUSY | Errno::NXIO)) => {}
                 taken => {
                     let device = taken.cannot(format_args!("set up /dev/{name}, which needs Linux 5.8"))?;
