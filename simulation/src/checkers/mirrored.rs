@@ -93,6 +93,18 @@ impl Ledger {
     fn last_acknowledged(&self) -> Option<u64> {
         self.present_volume()?.acknowledged
     }
+
+    /// The replaced volume in which `found` was written, if `found` is not the present data.
+    fn replaced_origin(&self, found: Option<u64>) -> Option<Place> {
+        let origin = &self.entries.get(&found?)?.place;
+        let is_present = self.present.as_ref() == Some(origin) || self.has(found, self.last_acknowledged());
+        (!is_present).then(|| origin.clone())
+    }
+
+    fn return_to(&mut self, place: Place) {
+        self.volumes.entry(place.clone()).or_default().has_lost_writes = false;
+        self.present = Some(place);
+    }
 }
 
 impl Mirrored {
@@ -125,8 +137,7 @@ impl Mirrored {
         if !is_undo && !ledger.has(found, ledger.last_acknowledged()) {
             return Err(format!("a container writes to {place}, which was replaced"));
         }
-        ledger.present = Some(place.clone());
-        ledger.volumes.entry(place.clone()).or_default().has_lost_writes = false;
+        ledger.return_to(place.clone());
         Ok(())
     }
 
@@ -139,6 +150,14 @@ impl Mirrored {
         found: Option<u64>,
     ) -> Result<(), String> {
         let ledger = self.ledgers.entry(service.to_owned()).or_default();
+        // After an undo, a failover can come before the first write. The rules below then apply to
+        // the volume that the undo has returned to.
+        if self.licence.command == Some(Command::Undo)
+            && let Some(origin) = ledger.replaced_origin(found)
+        {
+            ledger.return_to(origin);
+        }
+
         let mut new = Volume { image, acknowledged: found, ..Volume::default() };
         if let (Some(old_place), Some(old)) = (ledger.present.clone(), ledger.present_volume()) {
             let is_promotion = image.is_some() && image == old.image;
