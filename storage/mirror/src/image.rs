@@ -213,9 +213,13 @@ impl Image {
         if self.header.contents == Contents::Whole {
             return Ok(());
         }
-        self.inspect()?;
+        let mount_count = self.inspect()?;
         self.stamp(Header { contents: Contents::Whole, ..self.header })?;
-        self.update(|header| header.contents = Contents::Whole)
+        self.update(|header| {
+            header.contents = Contents::Whole;
+            // If the catch-up has undone a mount by hand, the next one would reach that count.
+            header.mount_counts = [mount_count; 2];
+        })
     }
 
     /// Extends the image with zeros. After a crash, the first new block may keep the old stamp.

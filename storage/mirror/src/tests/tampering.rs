@@ -160,6 +160,16 @@ fn a_mirror_that_was_mounted_by_hand_is_not_promoted_until_it_is_compared() {
 }
 
 #[test]
+fn a_second_mount_by_hand_is_noticed_right_after_the_repair() {
+    let mut fleet = Fleet::mirrored(Mode::Automatic);
+    fleet[B].mount_by_hand();
+    fleet.run_until(|fleet| fleet[B].status().contents == Contents::Incomplete);
+    fleet.run_until(|fleet| fleet.record.in_sync);
+    fleet[B].mount_by_hand();
+    assert_eq!(fleet.fail_over(), doubted(Doubt::MountedByHand));
+}
+
+#[test]
 fn a_mirror_is_left_alone_while_it_is_mounted_by_hand() {
     let mut fleet = Fleet::mirrored(Mode::Automatic);
     fleet[B].disk.set_doubt(Some(Doubt::InUse));
