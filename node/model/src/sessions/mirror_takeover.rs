@@ -4,7 +4,7 @@
 use longshore_core::NodeId;
 use longshore_core::machine::LogTime;
 
-use super::job::{DataJob, EndedJob, Task};
+use super::job::{DataJob, Task};
 use super::mirror::{CopyFaultKind, MirroredImage};
 use super::record::{AutoFailover, Retained, RetainedGeneration, Session};
 use crate::operations::Kept;
@@ -58,16 +58,20 @@ impl Session {
     }
 
     /// The node to which a move needs to copy nothing. Soon after such a move has failed, the next
-    /// one copies the data, which also brings along what the mirror's host may lack.
+    /// one copies the data, which also brings along what the mirror's host may lack. A mirror that
+    /// has caught up since gets one more attempt: a host that shuts down has no time for a copy.
     pub fn swap_target(&self, runs: &[&Kept], now: LogTime) -> Option<NodeId> {
-        let last_move = self.ended.iter().rfind(|job| job.task == Task::Move && !*job.is_conversion);
-        let has_failed_on = |node| {
-            last_move.is_some_and(|job: &EndedJob| {
-                job.target == node && job.error.is_some() && now.0 < job.ended.0 + FAILURE_COUNTS_MS
-            })
-        };
-        let mirror = self.whole_image(runs)?.mirror_in_sync()?;
-        (self.mirror_setting().is_some() && !has_failed_on(mirror)).then_some(mirror)
+        self.mirror_setting()?;
+        let image = self.whole_image(runs)?;
+        let mirror = image.mirror_in_sync()?;
+
+        let moves = self.ended.iter().rev().filter(|job| job.task == Task::Move && !*job.is_conversion);
+        let mut failures = moves.take_while(|job| {
+            job.target == mirror && job.error.is_some() && now.0 < job.ended.0 + FAILURE_COUNTS_MS
+        });
+        let Some(last_failure) = failures.next() else { return Some(mirror) };
+        let has_caught_up = image.since > last_failure.ended;
+        (has_caught_up && failures.next().is_none()).then_some(mirror)
     }
 
     /// The generation that the promotion of a mirror has left on the former home, if that

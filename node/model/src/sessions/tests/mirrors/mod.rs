@@ -435,16 +435,31 @@ fn old_image_stays_if_the_project_has_not_come_up_on_its_mirror() {
 }
 
 #[test]
-fn move_does_not_switch_to_a_mirror_that_has_fallen_behind_and_the_next_one_copies() {
+fn move_does_not_switch_to_a_mirror_that_has_fallen_behind_and_the_third_attempt_copies() {
+    let mut log = Log::mirrored();
+    for _ in 0..2 {
+        log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+        assert!(*log.info().session.job.unwrap().is_swap);
+        log.until(Some(Step::Stop));
+        log.propose(RecordChange::Behind).unwrap();
+        log.until(Some(Step::Switch));
+        assert!(log.promote_at(log.image().unwrap().record.version).is_err());
+        log.report(Report::Failed { error: "behind".into(), may_pass: false }).unwrap();
+
+        log.at.time.0 += 1_000;
+        log.propose(RecordChange::InSync).unwrap();
+    }
+    log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
+    assert_eq!(log.info().session.job.unwrap().step, Step::Capture);
+}
+
+#[test]
+fn move_copies_after_a_mirror_in_sync_has_refused_one() {
     let mut log = Log::mirrored();
     log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
-    log.until(Some(Step::Stop));
-    log.propose(RecordChange::Behind).unwrap();
-    log.until(Some(Step::Switch));
-    assert!(log.promote_at(log.image().unwrap().record.version).is_err());
-    log.report(Report::Failed { error: "behind".into(), may_pass: false }).unwrap();
+    log.report(Report::Failed { error: "lacks a file".into(), may_pass: false }).unwrap();
 
-    log.propose(RecordChange::InSync).unwrap();
+    log.at.time.0 += 1_000;
     log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
     assert_eq!(log.info().session.job.unwrap().step, Step::Capture);
 }
