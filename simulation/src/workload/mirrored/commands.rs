@@ -1,5 +1,6 @@
 //! The operator's deploys and jobs.
 
+use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
 use super::{File, IMAGE, Operator, Outcome, PROJECT, insist, require, until};
@@ -160,9 +161,29 @@ impl Operator<'_> {
 
     /// Repeats the request until the fleet has it, so that the file counts from here on.
     pub(super) async fn up(&self) -> Outcome {
-        until(async || Ok(self.client()?.order_deploy(PROJECT, &self.order()).await?)).await?;
+        until(async || self.order_deploy().await).await?;
         let view = until(async || self.settled_view().await).await?;
         require(view.state == ProjectState::Deployed, format!("a good deploy has failed: {:?}", view.failure))
+    }
+
+    /// Follows the hint of a refusal, so that the next attempt can succeed.
+    async fn order_deploy(&self) -> Outcome {
+        let Err(refusal) = self.client()?.order_deploy(PROJECT, &self.order()).await else { return Ok(()) };
+        if let ClientError::Api { error: ApiError { hint: Some(hint), .. }, .. } = &refusal {
+            Box::pin(self.return_to_a_left_volume(hint)).await?;
+        }
+        Err(refusal.into())
+    }
+
+    /// The volume of a service that a failed deploy has removed stays behind in a failover.
+    async fn return_to_a_left_volume(&self, hint: &str) -> Outcome {
+        if hint.starts_with("to keep it, bring ") {
+            self.revive_all().await;
+        } else if let Some((_, rest)) = hint.split_once(&format!("`longshore project move {PROJECT} --to ")) {
+            let to = rest.split('`').next().map(str::to_owned);
+            self.run_job(JobSubmission { to, ..job(JobKind::Move) }).await?;
+        }
+        Ok(())
     }
 
     /// Begins a job, and waits for its end. The fleet refuses it while it has one of its own.
