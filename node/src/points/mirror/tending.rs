@@ -236,6 +236,9 @@ impl Points {
             let candidates = self.mirror_candidates(info, self.core.me).await.ok()?;
             image.next_mirror(&candidates, is_given_up, info.now)?
         };
+        // A node that has just started takes every peer for alive, and a dead mirror would only be
+        // replaced after `GIVE_UP_AFTER`. The next pass knows more.
+        self.core.monitor.last_heard_ms(node)?;
         Some(RecordChange::SetMirror(Some(Member { node: node.0, copy: new_copy_id() })))
     }
 
