@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from checks import eventually, same, says
 from compose_project import MIRRORED_BY_COMMAND, Project, project_on
@@ -10,6 +11,7 @@ from exec_clients import Client, Uploads
 from hosts import terminate
 
 HOSTS = 3
+PRUNING_S = 4
 
 
 def set_up(hosts):
@@ -142,6 +144,25 @@ def check_volumes_are_pruned_while_it_is_down(hosts):
         shop.type("down")
         says(hosts.docker(home, "volume", "prune", "--all", "--force"), "shop_rows")
         shop.up()
+    shop.until_mirrored()
+    require_data_in_the_image(hosts, shop)
+
+
+def prune_without_a_pause(hosts, number):
+    end = time.monotonic() + PRUNING_S
+    while time.monotonic() < end:
+        hosts.docker(number, "volume", "prune", "--all", "--force")
+
+
+def check_volumes_are_pruned_while_it_starts(hosts):
+    shop = mirrored_shop(hosts)
+    home = shop.home()
+    with shop.losing_nothing():
+        shop.type("down")
+        with ThreadPoolExecutor(1) as pool:
+            pruning = pool.submit(prune_without_a_pause, hosts, home)
+            shop.up()
+            pruning.result()
     shop.until_mirrored()
     require_data_in_the_image(hosts, shop)
 

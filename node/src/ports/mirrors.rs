@@ -26,6 +26,11 @@ pub enum CopyError {
     Engine(#[from] EngineError),
 }
 
+/// The error for a volume that `docker volume prune` has removed just now. It is retried.
+pub(crate) fn pruned() -> EngineError {
+    EngineError::Undecided { detail: "for a mirrored volume whose name a prune has just removed".to_owned() }
+}
+
 /// What all calls of the port return.
 pub type CopyResult<'a, T> = BoxFuture<'a, Result<T, CopyError>>;
 
@@ -52,6 +57,10 @@ pub trait MirrorHost: Send + Sync + 'static {
     /// Lets a volume, or a project's folder, stand for a folder in the mounted image. That must
     /// exist, unless it `is_new`. Fails if the name stands for anything else.
     fn attach<'a>(&'a self, volume: ImageVolume<'a>, is_new: bool) -> CopyResult<'a, ()>;
+
+    /// Removes the plain volume that the engine has made in place of a pruned one, unless a
+    /// container refers to it. Returns whether it has. It never touches an image.
+    fn remove_stand_in<'a>(&'a self, volume: &'a str) -> CopyResult<'a, bool>;
 
     /// The files of a volume in the mounted image. It needs no engine.
     fn open<'a>(&'a self, volume: ImageVolume<'a>) -> CopyResult<'a, Arc<dyn VolumeFiles>>;

@@ -156,8 +156,9 @@ impl LocalMirrors {
         self.engine.ensure_volume(&spec).await?;
 
         // The engine creates an empty volume for any container that names a missing one.
-        if self.engine.volume_folder(volume.name).await?.is_none_or(|found| found.as_deref() != Ok(path)) {
-            let name = volume.name;
+        let name = volume.name;
+        let found = self.engine.volume_folder(name).await?.ok_or_else(pruned)?;
+        if found.as_deref() != Ok(path) {
             return Err(lacks(format!(
                 "the volume {name} is not the one in the mirrored image; remove it with `docker volume rm {name}`"
             )));
@@ -263,6 +264,17 @@ impl MirrorHost for LocalMirrors {
             let folders = Folders::new(&self.data_dir);
             let name = volume.name.to_owned();
             blocking(move || folders.link_into_image(&name, &path)).await
+        })
+    }
+
+    fn remove_stand_in<'a>(&'a self, volume: &'a str) -> CopyResult<'a, bool> {
+        Box::pin(async move {
+            if volume_folder(volume).is_some() {
+                return Ok(false);
+            }
+            let Some(Ok(folder)) = self.engine.volume_folder(volume).await? else { return Ok(false) };
+            let is_stand_in = !Folders::new(&self.data_dir).is_in_an_image(&folder);
+            Ok(is_stand_in && self.engine.remove_volume(volume).await?)
         })
     }
 

@@ -152,6 +152,18 @@ impl HostEngine {
         self.shared.fake.volume_users().iter().any(|(_, volumes)| volumes.iter().any(|name| name == volume))
     }
 
+    /// Like `docker volume rm`, but a bind stays. Returns false if a container names the volume.
+    pub(super) fn remove_unless_named(&self, volume: &str) -> bool {
+        if self.is_named(volume) {
+            return false;
+        }
+        self.shared.fake.remove_volume(volume);
+        let mut state = self.shared.volumes.0.lock();
+        state.by_name.remove(volume);
+        state.labels.remove(volume);
+        true
+    }
+
     pub(super) fn has(&self, volume: &str) -> bool {
         let is_plain = self.shared.volumes.0.lock().by_name.contains_key(volume);
         is_plain || self.is_named(volume) || self.is_in_an_image(volume)
@@ -200,14 +212,10 @@ impl VolumeHost for HostEngine {
     fn remove<'a>(&'a self, volume: &'a str) -> VolumeResult<'a, ()> {
         Box::pin(async move {
             self.call().await?;
-            if self.is_named(volume) {
+            if !self.remove_unless_named(volume) {
                 return Err(VolumeError::InUse(volume.to_owned()));
             }
             self.remove_bind(volume);
-            self.shared.fake.remove_volume(volume);
-            let mut state = self.shared.volumes.0.lock();
-            state.by_name.remove(volume);
-            state.labels.remove(volume);
             Ok(())
         })
     }

@@ -178,6 +178,17 @@ impl Copies {
         Ok(())
     }
 
+    /// Removes the plain volumes that the engine has made under the names of mirrored ones, and
+    /// returns whether there were any. Call it only if [`Self::provide`] has succeeded and no
+    /// container has started since: an older plain volume may have somebody's data.
+    pub(crate) async fn remove_stand_ins(&self, volumes: &[&str]) -> Result<bool, EngineError> {
+        let mut has_removed = false;
+        for volume in volumes.iter().filter(|volume| self.home_of(volume).is_some()) {
+            has_removed |= self.host()?.remove_stand_in(volume).await?;
+        }
+        Ok(has_removed)
+    }
+
     /// Waits until a copy is the home, and mounted. Returns its note.
     pub(crate) async fn until_mounted(&self, copy: CopyId) -> Result<CopyNote, EngineError> {
         let began = Instant::now();

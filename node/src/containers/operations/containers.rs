@@ -29,6 +29,7 @@ use crate::containers::projects::Hosting;
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, EngineError, NewContainer};
 use crate::fleet::ring::PartitionRouter;
+use crate::ports::mirrors::pruned;
 
 /// A reply that took longer may be outdated: the work may have been withdrawn since.
 const REPLY_AGE_MAX: Duration = Duration::from_secs(1);
@@ -113,7 +114,8 @@ impl RunAttempt<'_> {
             loop {
                 match self.hosting.check_start(&created).await {
                     Err(EngineError::Undecided { .. }) => Runtime::sleep(RETRY_PAUSE).await,
-                    checked => break checked?,
+                    Err(refusal) => return Err(self.recover_from_a_prune(&id, &new.spec, refusal).await),
+                    Ok(()) => break,
                 }
             }
         } else if kept.is_some() {
@@ -154,6 +156,35 @@ impl RunAttempt<'_> {
             self.lifecycle.run_hooks(&id, "post_start", &setup.hooks.post_start).await?;
         }
         Ok(id)
+    }
+
+    /// A prune just before the creation makes the engine give the container a new, plain volume in
+    /// place of a mirrored one. That would keep every later container from starting, so this
+    /// removes both. Returns an error that is retried if that was the cause, and else `refusal`.
+    async fn recover_from_a_prune(
+        &self,
+        id: &str,
+        spec: &ContainerSpec,
+        refusal: EngineError,
+    ) -> EngineError {
+        let copies = &self.hosting.copies;
+        let volumes = spec.named_volumes();
+        if !volumes.iter().any(|volume| copies.has(volume)) {
+            return refusal;
+        }
+
+        // The engine's silence must not leave the plain volume behind.
+        let remove_both = async || {
+            self.engine.remove(id, true).await?;
+            copies.remove_stand_ins(&volumes).await
+        };
+        loop {
+            match remove_both().await {
+                Ok(true) => return pruned(),
+                Err(error) if error.is_transient() => Runtime::sleep(RETRY_PAUSE).await,
+                Ok(false) | Err(_) => return refusal,
+            }
+        }
     }
 
     /// Returns the container of an earlier attempt if that has done work which must not be done

@@ -141,6 +141,14 @@ impl MirrorHost for HostEngine {
         })
     }
 
+    fn remove_stand_in<'a>(&'a self, volume: &'a str) -> CopyResult<'a, bool> {
+        Box::pin(async move {
+            self.ask_the_engine().await?;
+            let is_stand_in = self.has(volume) && !self.is_in_an_image(volume);
+            Ok(is_stand_in && self.remove_unless_named(volume))
+        })
+    }
+
     fn open<'a>(
         &'a self,
         volume: ImageVolume<'a>,
