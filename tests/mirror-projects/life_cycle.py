@@ -1,7 +1,9 @@
 """One project with PostgreSQL gets the line, goes through the usual work, and loses the line again."""
 
 import os
+import random
 import signal
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,7 +13,8 @@ from exec_clients import Client, Uploads
 from hosts import terminate
 
 HOSTS = 3
-PRUNING_S = 4
+STARTS_MAX = 20
+REMOVAL_PAUSE_MAX_S = 0.05
 
 
 def set_up(hosts):
@@ -137,32 +140,57 @@ def check_project_is_stopped_and_started(hosts):
     shop.until_mirrored()
 
 
-def check_volumes_are_pruned_while_it_is_down(hosts):
+def volumes_on(hosts, number):
+    return hosts.ask_engine(number, "/volumes")["Volumes"]
+
+
+def remove_unused_volumes(hosts, number):
+    """Returns how many of them were mirrored. `docker volume prune` would skip those, since they have options."""
+    mirrored = 0
+    for volume in volumes_on(hosts, number):
+        # A start of `docker` would take longer than the moment that a check must hit.
+        with socket.socket(socket.AF_UNIX) as stream:
+            stream.connect(str(hosts.host_folder(number) / "docker.sock"))
+            stream.sendall(f"DELETE /volumes/{volume['Name']} HTTP/1.0\r\n\r\n".encode())
+            is_removed = stream.makefile().readline().split()[1] == "204"
+        mirrored += is_removed and bool(volume["Options"])
+    return mirrored
+
+
+def check_volumes_are_removed_while_it_is_down(hosts):
     shop = mirrored_shop(hosts)
     home = shop.home()
     with shop.losing_nothing():
         shop.type("down")
-        says(hosts.docker(home, "volume", "prune", "--all", "--force"), "shop_rows")
+        assert remove_unused_volumes(hosts, home) > 0
         shop.up()
     shop.until_mirrored()
     require_data_in_the_image(hosts, shop)
 
 
-def prune_without_a_pause(hosts, number):
-    end = time.monotonic() + PRUNING_S
-    while time.monotonic() < end:
-        hosts.docker(number, "volume", "prune", "--all", "--force")
+def remove_volumes_until_a_stand_in_appears(hosts, number, starting):
+    """Returns whether the engine has made a plain volume in place of a mirrored one."""
+    while not starting.done():
+        if any(not volume["Options"] for volume in volumes_on(hosts, number)):
+            return True
+        remove_unused_volumes(hosts, number)
+        time.sleep(random.uniform(0, REMOVAL_PAUSE_MAX_S))
+    return False
 
 
-def check_volumes_are_pruned_while_it_starts(hosts):
+def check_volumes_are_removed_while_it_starts(hosts):
     shop = mirrored_shop(hosts)
     home = shop.home()
-    with shop.losing_nothing():
-        shop.type("down")
-        with ThreadPoolExecutor(1) as pool:
-            pruning = pool.submit(prune_without_a_pause, hosts, home)
-            shop.up()
-            pruning.result()
+    with shop.losing_nothing(), ThreadPoolExecutor(1) as pool:
+        for _ in range(STARTS_MAX):
+            shop.type("down")
+            remove_unused_volumes(hosts, home)
+            starting = pool.submit(shop.up)
+            has_hit = remove_volumes_until_a_stand_in_appears(hosts, home, starting)
+            starting.result()
+            if has_hit:
+                break
+    assert has_hit, "no removal has come between the volume's creation and the container's"
     shop.until_mirrored()
     require_data_in_the_image(hosts, shop)
 
@@ -302,13 +330,13 @@ def return_to_compose(hosts, project):
     hosts.run(*compose, "down", "--volumes", cwd=project.folder)
 
 
-def check_data_returns_to_compose_after_down_and_a_prune(hosts):
+def check_data_returns_to_compose_after_down_and_a_removal_of_volumes(hosts):
     diary = Project(hosts, "diary")
     diary.services["app"]["volumes"].append("pages:/pages")
     diary.clients.append(Client(diary, "pages", Uploads("app", "/pages")))
     diary.start(on=1)
     diary.type("down")
-    hosts.docker(1, "volume", "prune", "--all", "--force")
+    assert remove_unused_volumes(hosts, 1) > 0
     return_to_compose(hosts, diary)
 
 

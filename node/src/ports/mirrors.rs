@@ -26,9 +26,9 @@ pub enum CopyError {
     Engine(#[from] EngineError),
 }
 
-/// The error for a volume that `docker volume prune` has removed just now. It is retried.
-pub(crate) fn pruned() -> EngineError {
-    EngineError::Undecided { detail: "for a mirrored volume whose name a prune has just removed".to_owned() }
+/// The error for a volume that somebody has removed from the engine just now. It is retried.
+pub(crate) fn just_removed() -> EngineError {
+    EngineError::Undecided { detail: "for a mirrored volume that was just removed from Docker".to_owned() }
 }
 
 /// What all calls of the port return.
@@ -58,7 +58,7 @@ pub trait MirrorHost: Send + Sync + 'static {
     /// exist, unless it `is_new`. Fails if the name stands for anything else.
     fn attach<'a>(&'a self, volume: ImageVolume<'a>, is_new: bool) -> CopyResult<'a, ()>;
 
-    /// Removes the plain volume that the engine has made in place of a pruned one, unless a
+    /// Removes the plain volume that the engine has made in place of a removed one, unless a
     /// container refers to it. Returns whether it has. It never touches an image.
     fn remove_stand_in<'a>(&'a self, volume: &'a str) -> CopyResult<'a, bool>;
 

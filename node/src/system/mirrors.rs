@@ -157,7 +157,7 @@ impl LocalMirrors {
 
         // The engine creates an empty volume for any container that names a missing one.
         let name = volume.name;
-        let found = self.engine.volume_folder(name).await?.ok_or_else(pruned)?;
+        let found = self.engine.volume_folder(name).await?.ok_or_else(just_removed)?;
         if found.as_deref() != Ok(path) {
             return Err(lacks(format!(
                 "the volume {name} is not the one in the mirrored image; remove it with `docker volume rm {name}`"

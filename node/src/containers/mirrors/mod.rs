@@ -161,7 +161,7 @@ impl Copies {
     }
 
     /// Waits until those of these volumes are usable that are in an image. The engine has them
-    /// afterwards, also if `docker volume prune` has removed their names.
+    /// afterwards, also if `docker volume rm` has removed their names.
     pub(crate) async fn provide(&self, volumes: &[&str]) -> Result<(), EngineError> {
         self.load().await;
         for volume in volumes {

@@ -29,7 +29,7 @@ use crate::containers::projects::Hosting;
 use crate::core::Core;
 use crate::docker::{Container, ContainerEngine, EngineError, NewContainer};
 use crate::fleet::ring::PartitionRouter;
-use crate::ports::mirrors::pruned;
+use crate::ports::mirrors::just_removed;
 
 /// A reply that took longer may be outdated: the work may have been withdrawn since.
 const REPLY_AGE_MAX: Duration = Duration::from_secs(1);
@@ -114,7 +114,7 @@ impl RunAttempt<'_> {
             loop {
                 match self.hosting.check_start(&created).await {
                     Err(EngineError::Undecided { .. }) => Runtime::sleep(RETRY_PAUSE).await,
-                    Err(refusal) => return Err(self.recover_from_a_prune(&id, &new.spec, refusal).await),
+                    Err(refusal) => return Err(self.remove_stand_ins(&id, &new.spec, refusal).await),
                     Ok(()) => break,
                 }
             }
@@ -158,15 +158,10 @@ impl RunAttempt<'_> {
         Ok(id)
     }
 
-    /// A prune just before the creation makes the engine give the container a new, plain volume in
-    /// place of a mirrored one. That would keep every later container from starting, so this
+    /// If somebody removes a mirrored volume just before the creation, the engine gives the
+    /// container a new, plain one. That would keep every later container from starting, so this
     /// removes both. Returns an error that is retried if that was the cause, and else `refusal`.
-    async fn recover_from_a_prune(
-        &self,
-        id: &str,
-        spec: &ContainerSpec,
-        refusal: EngineError,
-    ) -> EngineError {
+    async fn remove_stand_ins(&self, id: &str, spec: &ContainerSpec, refusal: EngineError) -> EngineError {
         let copies = &self.hosting.copies;
         let volumes = spec.named_volumes();
         if !volumes.iter().any(|volume| copies.has(volume)) {
@@ -180,7 +175,7 @@ impl RunAttempt<'_> {
         };
         loop {
             match remove_both().await {
-                Ok(true) => return pruned(),
+                Ok(true) => return just_removed(),
                 Err(error) if error.is_transient() => Runtime::sleep(RETRY_PAUSE).await,
                 Ok(false) | Err(_) => return refusal,
             }
@@ -274,7 +269,7 @@ impl RunAttempt<'_> {
             self.hosting.confine_folders(setup).await?;
         }
         self.hosting.use_recorded_image(&mut new.spec).await?;
-        // `docker volume prune` may have removed the names of mirrored volumes during the wait.
+        // `docker volume rm` may have removed the names of mirrored volumes during the wait.
         self.hosting.copies.provide(&new.spec.named_volumes()).await?;
         self.hosting.set_up(&mut new.spec, setup).await?;
         self.own_volumes(&new.spec).await;

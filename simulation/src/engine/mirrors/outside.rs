@@ -211,7 +211,7 @@ impl HostEngine {
         });
     }
 
-    /// Like `docker volume prune --all`, but it spares plain volumes, whose data it would delete.
+    /// Like `docker volume rm` of all unused volumes, but it spares the plain ones and their data.
     pub(crate) fn prune_binds(&self) {
         self.fault("prune binds");
         with(|mirrors| {
