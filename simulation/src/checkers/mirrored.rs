@@ -217,13 +217,20 @@ impl Mirrored {
         for ledger in self.ledgers.values() {
             for (place, volume) in ledger.volumes.iter().filter(|(_, volume)| !volume.is_forfeited) {
                 let last = kept.iter().find(|(listed, _)| listed == place).map(|(_, last)| *last);
-                if volume.has_lost_writes && !set_aside.contains(place) {
+                // After a move without a loss, a failover can come before the first write. The lost
+                // writes are then reported in the moved volume, which has no entry of its own.
+                let is_its_successor = |(other, end): &(Place, Option<u64>)| {
+                    set_aside.contains(other)
+                        && !ledger.volumes.contains_key(other)
+                        && ledger.has(*end, volume.acknowledged)
+                };
+                let has_lost_writes = volume.has_lost_writes && !kept.iter().any(is_its_successor);
+                if has_lost_writes && !set_aside.contains(place) {
                     return Err(format!("nothing reports the writes that a failover has left in {place}"));
                 }
                 // The present volume has grown since it was read, and its next write checks it.
                 let is_retained = last.is_some() && ledger.present.as_ref() != Some(place);
-                if (is_retained || volume.has_lost_writes) && !ledger.has(last.flatten(), volume.acknowledged)
-                {
+                if (is_retained || has_lost_writes) && !ledger.has(last.flatten(), volume.acknowledged) {
                     return Err(format!("the acknowledged writes in {place} cannot be read"));
                 }
             }
