@@ -3,8 +3,9 @@
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Component, Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use longshore_core::{Instant, Runtime};
 use longshore_mirror_server as server;
 use longshore_model::container::{MIRROR_LABEL, SESSION_LABEL, VolumeSpec, volume_folder};
 use longshore_volumes::{RealVolume, VolumeFiles};
+use rustix::process::Signal;
 use tokio::process::Command;
 
 use super::folders::Folders;
@@ -298,8 +300,33 @@ impl MirrorHost for LocalMirrors {
             let mut command = Command::new("systemctl");
             command.arg("is-system-running").stdin(Stdio::null()).kill_on_drop(true);
             // The exit code is not 0 in this state.
-            let ended = Runtime::timeout(SYSTEMCTL_TIMEOUT, command.output()).await;
+            let ended = Runtime::timeout(SYSTEMCTL_TIMEOUT, output_during_a_stop(&mut command)).await;
             matches!(ended, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
         })
+    }
+}
+
+/// Runs a command again for as long as SIGTERM ends it. systemd signals all processes of the unit
+/// until it finds no new one, so it can catch a command that the node starts for that very signal.
+async fn output_during_a_stop(command: &mut Command) -> io::Result<Output> {
+    loop {
+        let output = command.output().await?;
+        if output.status.signal() != Some(Signal::TERM.as_raw()) {
+            return Ok(output);
+        }
+        Runtime::sleep(POLL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn command_is_repeated_if_the_stop_of_the_unit_has_ended_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut command = Command::new("sh");
+        command.args(["-c", "mkdir signalled && kill -TERM $$; echo stopping; exit 1"]).current_dir(&folder);
+        assert_eq!(output_during_a_stop(&mut command).await.unwrap().stdout, b"stopping\n");
     }
 }
