@@ -66,10 +66,10 @@ impl Session {
         let mirror = image.mirror_in_sync()?;
 
         let moves = self.ended.iter().rev().filter(|job| job.task == Task::Move && !*job.is_conversion);
-        let mut failures = moves.take_while(|job| {
-            job.target == mirror && job.error.is_some() && now.0 < job.ended.0 + FAILURE_COUNTS_MS
-        });
-        let Some(last_failure) = failures.next() else { return Some(mirror) };
+        let mut failures = moves.take_while(|job| job.target == mirror && job.error.is_some());
+        // The failure before it counts at any age, since a slow attempt can outlast that time.
+        let recent_failure = failures.next().filter(|job| now.0 < job.ended.0 + FAILURE_COUNTS_MS);
+        let Some(last_failure) = recent_failure else { return Some(mirror) };
         let has_caught_up = image.since > last_failure.ended;
         (has_caught_up && failures.next().is_none()).then_some(mirror)
     }

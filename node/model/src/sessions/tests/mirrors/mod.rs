@@ -446,7 +446,8 @@ fn move_does_not_switch_to_a_mirror_that_has_fallen_behind_and_the_third_attempt
         assert!(log.promote_at(log.image().unwrap().record.version).is_err());
         log.report(Report::Failed { error: "behind".into(), may_pass: false }).unwrap();
 
-        log.at.time.0 += 1_000;
+        // Two such pauses are longer than a failure counts.
+        log.at.time.0 += 100_000;
         log.propose(RecordChange::InSync).unwrap();
     }
     log.begin_without_a_point(Task::Move, Some(OTHER)).unwrap();
