@@ -94,11 +94,15 @@ impl Ledger {
         self.present_volume()?.acknowledged
     }
 
-    /// The replaced volume in which `found` was written, if `found` is not the present data.
-    fn replaced_origin(&self, found: Option<u64>) -> Option<Place> {
+    /// The replaced volume in which `found` was written, unless `found` is the present data, or is
+    /// in an image that only the present volume has had.
+    fn replaced_origin(&self, found: Option<u64>, image: Option<u64>) -> Option<Place> {
         let origin = &self.entries.get(&found?)?.place;
         let is_present = self.present.as_ref() == Some(origin) || self.has(found, self.last_acknowledged());
-        (!is_present).then(|| origin.clone())
+        let is_a_stale_mirror = image.is_some()
+            && image == self.present_volume()?.image
+            && image != self.volumes.get(origin)?.image;
+        (!is_present && !is_a_stale_mirror).then(|| origin.clone())
     }
 
     fn return_to(&mut self, place: Place) {
@@ -153,7 +157,7 @@ impl Mirrored {
         // After an undo, a failover can come before the first write. The rules below then apply to
         // the volume that the undo has returned to.
         if self.licence.command == Some(Command::Undo)
-            && let Some(origin) = ledger.replaced_origin(found)
+            && let Some(origin) = ledger.replaced_origin(found, image)
         {
             ledger.return_to(origin);
         }
