@@ -59,7 +59,7 @@ pub trait MirrorHost: Send + Sync + 'static {
     fn attach<'a>(&'a self, volume: ImageVolume<'a>, is_new: bool) -> CopyResult<'a, ()>;
 
     /// Removes the plain volume that the engine has made in place of a removed one, unless a
-    /// container refers to it. Returns whether it has. It never touches an image.
+    /// container refers to it. Returns whether there was one. It never touches an image.
     fn remove_stand_in<'a>(&'a self, volume: &'a str) -> CopyResult<'a, bool>;
 
     /// The files of a volume in the mounted image. It needs no engine.

@@ -276,7 +276,10 @@ impl MirrorHost for LocalMirrors {
             }
             let Some(Ok(folder)) = self.engine.volume_folder(volume).await? else { return Ok(false) };
             let is_stand_in = !Folders::new(&self.data_dir).is_in_an_image(&folder);
-            Ok(is_stand_in && self.engine.remove_volume(volume).await?)
+            if is_stand_in {
+                self.engine.remove_volume(volume).await?;
+            }
+            Ok(is_stand_in)
         })
     }
 

@@ -52,6 +52,8 @@ pub(crate) struct Copies {
     loaded: OnceCell<()>,
     notes: Mutex<BTreeMap<CopyId, CopyNote>>,
     faults: Mutex<BTreeMap<CopyId, CopyFault>>,
+    /// The copies that had no volume of the present generation at the last read of the log.
+    unused: Mutex<BTreeSet<CopyId>>,
 }
 
 impl CopyNote {
@@ -85,7 +87,14 @@ impl From<CopyError> for EngineError {
 
 impl Copies {
     pub(crate) fn new(host: Arc<dyn ProjectHost>, disk: Arc<dyn Disk>) -> Self {
-        Self { host, disk, loaded: OnceCell::new(), notes: Mutex::default(), faults: Mutex::default() }
+        Self {
+            host,
+            disk,
+            loaded: OnceCell::new(),
+            notes: Mutex::default(),
+            faults: Mutex::default(),
+            unused: Mutex::default(),
+        }
     }
 
     pub(crate) fn host(&self) -> Result<&dyn MirrorHost, CopyError> {
@@ -136,6 +145,20 @@ impl Copies {
         }
     }
 
+    pub(crate) fn set_unused(&self, copy: CopyId, is_unused: bool) {
+        let mut unused = self.unused.lock();
+        if is_unused {
+            unused.insert(copy);
+        } else {
+            unused.remove(&copy);
+        }
+    }
+
+    /// Whether this process has read in the log that the project does not use a volume's image.
+    pub(crate) fn is_unused(&self, volume: &str) -> bool {
+        self.home_of(volume).is_some_and(|note| self.unused.lock().contains(&note.copy))
+    }
+
     /// Whether a volume of this host is in an image.
     pub(crate) fn has(&self, volume: &str) -> bool {
         self.notes.lock().values().any(|note| note.has(volume))
@@ -179,14 +202,17 @@ impl Copies {
     }
 
     /// Removes the plain volumes that the engine has made under the names of mirrored ones, and
-    /// returns whether there were any. Call it only if [`Self::provide`] has succeeded and no
-    /// container has started since: an older plain volume may have somebody's data.
+    /// returns whether there were any. Call it only just after [`Self::provide`] has succeeded: an
+    /// older plain volume may have somebody's data.
     pub(crate) async fn remove_stand_ins(&self, volumes: &[&str]) -> Result<bool, EngineError> {
-        let mut has_removed = false;
+        let mut has_found = false;
         for volume in volumes.iter().filter(|volume| self.home_of(volume).is_some()) {
-            has_removed |= self.host()?.remove_stand_in(volume).await?;
+            if self.host()?.remove_stand_in(volume).await? {
+                tracing::warn!(volume, "a mirrored volume was removed from the engine; attaching it again");
+                has_found = true;
+            }
         }
-        Ok(has_removed)
+        Ok(has_found)
     }
 
     /// Waits until a copy is the home, and mounted. Returns its note.

@@ -164,7 +164,7 @@ impl RunAttempt<'_> {
     async fn remove_stand_ins(&self, id: &str, spec: &ContainerSpec, refusal: EngineError) -> EngineError {
         let copies = &self.hosting.copies;
         let volumes = spec.named_volumes();
-        if !volumes.iter().any(|volume| copies.has(volume)) {
+        if copies.provide(&volumes).await.is_ok() {
             return refusal;
         }
 
@@ -176,6 +176,8 @@ impl RunAttempt<'_> {
         loop {
             match remove_both().await {
                 Ok(true) => return just_removed(),
+                // The reply to the removal was lost, or somebody else was quicker.
+                Ok(false) if copies.provide(&volumes).await.is_ok() => return just_removed(),
                 Err(error) if error.is_transient() => Runtime::sleep(RETRY_PAUSE).await,
                 Ok(false) | Err(_) => return refusal,
             }
@@ -282,6 +284,7 @@ impl RunAttempt<'_> {
                 drop(handed);
                 Runtime::sleep(RETRY_PAUSE).await;
                 new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
+                self.hosting.copies.provide(&new.spec.named_volumes()).await?;
                 self.create(new).await?
             }
             made => self.hosting.note_created(handed).await.and(made)?,

@@ -120,6 +120,7 @@ impl Points {
             }
         }
 
+        self.local_copies().set_unused(copy, !session.uses_image(image));
         let setting = session.mirror_setting().filter(|_| session.uses_image(image));
         let note = CopyNote {
             session: session.name.clone(),
@@ -294,6 +295,7 @@ impl Points {
         self.mirror_host()?.remove(copy).await?;
         self.local_copies().save(copy, None).await?;
         self.local_copies().set_fault(copy, None);
+        self.local_copies().set_unused(copy, false);
         self.lifecycle.hosting.route_mirrors();
         tracing::info!(%copy, "deleted a copy of a mirrored image");
         Ok(())

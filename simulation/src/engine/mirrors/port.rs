@@ -145,7 +145,10 @@ impl MirrorHost for HostEngine {
         Box::pin(async move {
             self.ask_the_engine().await?;
             let is_stand_in = self.has(volume) && !self.is_in_an_image(volume);
-            Ok(is_stand_in && self.remove_unless_named(volume))
+            if is_stand_in {
+                self.remove_unless_named(volume);
+            }
+            Ok(is_stand_in)
         })
     }
 

@@ -107,6 +107,12 @@ impl ContainerReconciler {
         tracing::info!(container = %container.name, "starting a stopped copy, although its group does not answer");
         self.hosting.note_exit(&container);
         self.hosting.renew_secrets(&container, &note.secrets).await?;
+        // The mount may have waited until the node learned of a failover. The node has then told
+        // the log that its image has no writes of its own.
+        let is_replaced = self.hosting.provide_mirrored_volumes(&container).await?;
+        if is_replaced {
+            return Ok(Some(RETRY_PAUSE));
+        }
         self.lifecycle.start(&container).await.map(|()| None)
     }
 }

@@ -304,16 +304,18 @@ impl Hosting {
     }
 
     /// A volume in an image may have no note yet, and the engine may have put an empty one in its
-    /// place since the container was planned.
-    async fn provide_mirrored_volumes(&self, container: &Container) -> Result<(), EngineError> {
+    /// place since the container was planned. Returns whether one is in an image that the project
+    /// no longer uses.
+    pub(crate) async fn provide_mirrored_volumes(&self, container: &Container) -> Result<bool, EngineError> {
         self.copies.load().await;
         if self.copies.notes().is_empty() {
-            return Ok(());
+            return Ok(false);
         }
         let users = self.data_host().mount_users().await?;
         let mounts = users.iter().filter(|user| user.id == container.id).flat_map(|user| &user.mounts);
         let sources: Vec<&str> = mounts.map(|mount| mount.source.as_str()).collect();
-        self.copies.provide(&sources).await
+        self.copies.provide(&sources).await?;
+        Ok(sources.iter().any(|source| self.copies.is_unused(source)))
     }
 
     /// Fails if an existing container would start without its data, or beside another writer.
