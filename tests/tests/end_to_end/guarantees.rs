@@ -228,6 +228,10 @@ fn deploy_that_needs_a_volume_left_behind_is_refused_and_its_hint_brings_the_dat
 
     let hint = "project move shop0 --to p1";
     deploy(&with).fails(1, &["shop0_old has stayed on p1"], &[hint]);
+
+    hosts.run(0, "deploy rm shop0").ok();
+    deploy(&with).fails(1, &["shop0_old has stayed on p1"], &["first deploy the file without it", hint]);
+    deploy(&without).ok();
     hosts.run(0, hint).ok();
     deploy(&with).ok();
     shop.await_answer(&hosts, 1, "1", "kept");

@@ -130,12 +130,12 @@ impl NodeApi {
         request: &DeployRequest,
         hosts: &Hosts,
     ) -> Result<(), ApiError> {
-        let in_use = project.pins();
+        let last_used: BTreeSet<Pin> =
+            project.last_services().iter().flat_map(model::Service::pins).collect();
         let needed = project.data.iter().filter(|(pin, _)| pins.contains(pin));
-        // The present services use the first part. Only the new services need the second.
-        let (still_used, used_again): (Vec<_>, Vec<_>) =
-            needed.partition(|(pin, _)| in_use.contains_key(pin));
-        let Some(&(_, &home)) = still_used.first() else { return Ok(()) };
+        // The last deploy has used the first part. Only the new services need the second.
+        let (still_used, used_again): (Vec<_>, Vec<_>) = needed.partition(|(pin, _)| last_used.contains(pin));
+        let Some(&(_, &home)) = still_used.first().or(used_again.first()) else { return Ok(()) };
         let Some((pin, &former_home)) = used_again.into_iter().find(|(_, node)| **node != home) else {
             return Ok(());
         };
@@ -145,10 +145,15 @@ impl NodeApi {
 
         let there = self.node_name(former_home);
         let here = self.node_name(home);
+        let move_there = format!("run `longshore project move {} --to {there}`", project.name);
+        // A move takes along only the data of deployed services.
+        let can_move_now = !project.services.is_empty() && !still_used.is_empty();
         let reunite = if is_away(hosts, former_home) {
             format!("to keep it, bring {there} back first")
+        } else if can_move_now {
+            format!("to keep it, first {move_there}")
         } else {
-            format!("to keep it, first run `longshore project move {} --to {there}`", project.name)
+            format!("to keep it, first deploy the file without it, and {move_there}")
         };
         Err(conflict(
             format!("{pin} has stayed on {there}, and the project's other data is on {here}"),

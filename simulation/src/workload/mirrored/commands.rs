@@ -169,14 +169,21 @@ impl Operator<'_> {
     /// Follows the hint of a refusal, so that the next attempt can succeed.
     async fn order_deploy(&self) -> Outcome {
         let Err(refusal) = self.client()?.order_deploy(PROJECT, &self.order()).await else { return Ok(()) };
-        if let ClientError::Api { error: ApiError { hint: Some(hint), .. }, .. } = &refusal {
-            Box::pin(self.return_to_a_left_volume(hint)).await?;
+        if let ClientError::Api { error: ApiError { message, hint: Some(hint), .. }, .. } = &refusal {
+            Box::pin(self.return_to_a_left_volume(message, hint)).await?;
         }
         Err(refusal.into())
     }
 
     /// The volume of a service that a failed deploy has removed stays behind in a failover.
-    async fn return_to_a_left_volume(&self, hint: &str) -> Outcome {
+    async fn return_to_a_left_volume(&self, refusal: &str, hint: &str) -> Outcome {
+        if hint.starts_with("to keep it, first deploy the file without it") {
+            let mut order = self.order();
+            let services = &mut order.request.services;
+            services.retain(|service| !refusal.contains(&format!("{PROJECT}_{} ", service.name)));
+            self.client()?.order_deploy(PROJECT, &order).await?;
+            until(async || self.settled_view().await).await?;
+        }
         if hint.starts_with("to keep it, bring ") {
             self.revive_all().await;
         } else if let Some((_, rest)) = hint.split_once(&format!("`longshore project move {PROJECT} --to ")) {
