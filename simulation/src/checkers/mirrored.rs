@@ -94,6 +94,18 @@ impl Ledger {
         self.present_volume()?.acknowledged
     }
 
+    /// The last acknowledged entry, and those after it, whose acknowledgement may still come.
+    fn newest_entries(&self) -> BTreeSet<u64> {
+        let mut found = BTreeSet::from_iter(self.last_acknowledged());
+        // Each host numbers its entries in rising order.
+        for (number, entry) in &self.entries {
+            if entry.parent.is_some_and(|parent| found.contains(&parent)) {
+                found.insert(*number);
+            }
+        }
+        found
+    }
+
     /// The replaced volume in which `found` was written, unless `found` is the present data, or is
     /// in an image that only the present volume has had.
     fn replaced_origin(&self, found: Option<u64>, image: Option<u64>) -> Option<Place> {
@@ -262,7 +274,7 @@ impl Mirrored {
             MirroredEvent::Began(command) => {
                 self.licence.command = Some(*command);
                 for ledger in self.ledgers.values_mut().filter(|_| *command == Command::Backup) {
-                    ledger.since_backup = BTreeSet::from_iter(ledger.last_acknowledged());
+                    ledger.since_backup = ledger.newest_entries();
                 }
             }
             MirroredEvent::Ended => {
