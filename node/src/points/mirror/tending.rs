@@ -216,7 +216,9 @@ impl Points {
     ) -> Option<RecordChange> {
         let session = &info.session;
         let runs: Vec<&Kept> = info.runs.iter().collect();
-        if !session.uses_image(image) || Self::mirrored_image(session, &runs).is_none() {
+        // A restore can leave an image with only volumes that no service uses.
+        let is_left_over = session.whole_image(&runs).is_some_and(|whole| whole.id() != image.id());
+        if !session.uses_image(image) || is_left_over || Self::mirrored_image(session, &runs).is_none() {
             // A job in the step `Verify` may switch back to it.
             let is_needless = image.record.mirror.is_some() && session.job.is_none();
             return is_needless.then_some(RecordChange::SetMirror(None));
