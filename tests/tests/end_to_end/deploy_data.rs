@@ -87,7 +87,8 @@ fn anonymous_volume(hosts: &Hosts) {
 
 fn folder_in_place(hosts: &Hosts) {
     let old = hosts.write("place/uploads/old", "old");
-    let file = project(hosts, "place", ENDS, "    volumes: ['./uploads:/up', './inbox:/in']\n");
+    hosts.write("place/src/code", "1");
+    let file = project(hosts, "place", ENDS, "    volumes: ['./uploads:/up', './inbox:/in', './src:/src']\n");
     let deployed = hosts.deploy(0, &file).run();
     assert!(deployed.ok().contains("./uploads is used in place, at p1:"), "{deployed}");
     assert!(hosts.project(0, "place").data.is_empty());
@@ -106,6 +107,11 @@ fn folder_in_place(hosts: &Hosts) {
     assert_eq!(read(&old.with_file_name("late")), "late", "a restore never writes to the user's folder");
     let moved = hosts.run(0, "session move place --to p2");
     assert!(moved.ok().contains("./uploads has data, at p2:"), "{moved}");
+    assert!(is_unchanged(), "the copies of ./inbox and ./src have the same files");
+    hosts.write("place/src/code", "2");
+    assert!(!is_unchanged());
+    assert_eq!(shell(hosts, "place-app", "cat /src/code"), "2");
+
     hosts.write("place/uploads/mine", "mine");
     let again = hosts.deploy(0, &file).env("VERSION", "2").run();
     assert!(again.code == 0 && again.stderr.contains("it gets 1 changed file"), "{again}");

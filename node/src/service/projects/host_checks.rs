@@ -70,6 +70,14 @@ fn paths_of_compose(services: &[model::Service], survey: &Survey) -> BTreeMap<St
     paths
 }
 
+/// Whether `previous` was in place on a host that the project has left for `home`, and its
+/// containers therefore have a copy of the very files that `source` brings.
+fn is_same_copy(previous: &FolderSource, source: &FolderSource, home: NodeId) -> bool {
+    let digest = |source: &FolderSource| source.archive.as_ref().map(|archive| archive.digest);
+    let was_elsewhere = previous.in_place.as_ref().is_some_and(|(node, _)| *node != home);
+    was_elsewhere && !previous.is_data && !source.is_data && digest(previous) == digest(source)
+}
+
 impl DataPlan<'_> {
     /// The containers as the host would get them, with the present names of restored volumes.
     fn containers_on_host(&self, services: &[model::Service]) -> Vec<ContainerSpec> {
@@ -192,6 +200,11 @@ impl DataPlan<'_> {
             // The folder's first data was written in place. After a move the old value has no
             // effect, but a new one would replace the containers.
             Some(previous) if self.has_begun_in_place(&source.path) => previous.in_place.clone(),
+            // The same holds for a folder without data, until its files change.
+            Some(previous) if host_path.is_none() && !has_data && is_same_copy(previous, source, home) => {
+                source.is_versioned = previous.is_versioned;
+                previous.in_place.clone()
+            }
             _ => host_path.map(|path| (home, path)),
         };
     }
