@@ -233,6 +233,15 @@ class Chaos:
                 del self.deployed[run.service]
                 yield Violation("Truth", run.application, time.time(), f"{run.service} runs an older deploy, unreported")
 
+    def await_replaced_containers(self) -> None:
+        """One on a former home can take 10 s to stop. Its end must be judged with the round that has caused it."""
+        workload, deadline = self.workload, time.time() + RESTART_S
+        while time.time() < deadline:
+            running = [it for it in workload.history.runs if it.ended == math.inf]
+            if all(it.host == workload.home(it.application) for it in running):
+                return
+            time.sleep(0.5)
+
     def play(self, round: Round) -> None:
         workload, taken = self.workload, list[int]()
         with ThreadPoolExecutor(1) as pool:
@@ -261,6 +270,7 @@ class Chaos:
             if stuck := self.follow_hints(name, []):
                 workload.report(stuck + workload.history.judge(workload.judged, time.time()))
                 raise CheckError(f"{name} does not return")
+        self.await_replaced_containers()
         workload.report(list(self.stale_services()))
         workload.judge()
         workload.accept_losses()
