@@ -1,6 +1,7 @@
 """Measures how images go from host to host."""
 
 import argparse
+import json
 import os
 import shutil
 import statistics
@@ -11,8 +12,9 @@ from functools import partial
 from checks import eventually, same
 from hosts import require, seconds
 from image_hosts import EACH_ENGINE, ImageHosts, at_once, image_hosts, service
-from layers import MIB, Image, Layer, data_layer, shell_layer
+from layers import COMMAND, MIB, Image, Layer, data_layer, shell_layer
 from parts import PartOptions, peak_mib, report, run_parts
+from ratios import record
 
 REGISTRY_MBIT = 100
 # The layers of the image of 1 GiB.
@@ -23,6 +25,9 @@ FAILOVER_ROUNDS = 3
 FAILOVER_NOISE_S = 1
 DEPLOYS, KEPT_DEPLOYS, DEPLOY_MIB, DISK_GIB = 50, 10, 191, 12
 LONG_S = 1800
+# The images below one changed line, by their names in the results.
+BASE_MIB = {"400 MB": 382, "2 GB": 1907}
+LINE_ROUNDS = 7
 
 
 class Options(PartOptions):
@@ -116,6 +121,51 @@ def layer(options: Options) -> None:
         most = max(most, transfer("a layer from a laptop", third, push_and_load), sum(hosts.uplink.sent))
         report(f"the laptop sent {sum(hosts.uplink.sent) / MIB:.2f} MiB; loaded in {', '.join(f'{it:.2f}' for it in loads)} s")
         require(most <= 2 * MIB and max(loads) <= 2, "the targets are 2 MiB and 2 s")
+
+
+def times_of_a_line(options: Options, mib: int) -> list[list[float]]:
+    """Each round has the seconds of `up --build`, and those of Docker on a machine of its own."""
+    with image_hosts(options.longshore, options.kinds(3, "modern")) as hosts:
+        layers = [data_layer(hosts.files, options.scaled(mib // LAYERS)) for _ in range(LAYERS)]
+        base, laptop = hosts.publish("base:1", "base", shell_layer(hosts.files), *layers), hosts.add_engine()
+        (context := hosts.folder / "shop").mkdir()
+        (context / "Dockerfile").write_text(f"FROM {base.name}\nCOPY version /version\nCMD {json.dumps(COMMAND)}\n")
+        web = {"build": str(context), "network_mode": "none", "healthcheck": {"test": ["CMD", "cat", "/version"]}}
+
+        def with_longshore() -> None:
+            printed = hosts.up("shop", {"web": web}, "--build")
+            require("warning" not in printed, printed)
+
+        def with_docker() -> None:
+            hosts.run("env", "DOCKER_BUILDKIT=1", "docker", "--host", hosts.engines[laptop - 1], "build", "-t", "shop", context)
+            hosts.docker(laptop, "rm", "--force", "web")
+            hosts.docker(laptop, "run", "--detach", "--name", "web", "--network", "none", "shop")
+
+        def until_at_rest(version: str) -> None:
+            """The standby loads the image after `up` has ended. That must not slow down the next measurement."""
+            hosts.until_copied("shop-web", LONG_S)
+            standby = int(eventually(lambda: hosts.view("ls shop")["standby"], LONG_S).removeprefix("p"))
+            image = hosts.ask_engine(hosts.home("shop"), "/containers/json")[0]["Image"]
+            eventually(lambda: hosts.docker(standby, "images", "--quiet", image), LONG_S)
+            same(list(hosts.versions("shop").values()), [version])
+            os.sync()
+
+        rounds = []
+        for version in map(str, range(1 + LINE_ROUNDS)):
+            (context / "version").write_text(f"{version}\n")
+            theirs, ours = seconds(with_docker), seconds(with_longshore)
+            until_at_rest(version)
+            rounds.append([ours, theirs])
+        report(f"the first deploy: {rounds[0][0]:.1f} s; with Docker {rounds[0][1]:.1f} s")
+        return rounds[1:]
+
+
+def line(options: Options) -> None:
+    """one changed line until `up --build` ends on three hosts, beside `docker build` and `docker run`"""
+    met = [
+        record(f"one changed line on {name}", "Docker", "s", times_of_a_line(options, mib), 2) for name, mib in BASE_MIB.items()
+    ]
+    require(all(met), "the target is 2 times")
 
 
 def time_failover(hosts: ImageHosts) -> float:
@@ -227,4 +277,4 @@ def memory(options: Options) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline-s", type=float, help="the result of an earlier run of `baseline`")
-    run_parts(parser, Options(), (registry, baseline, spread, layer, failover, disk, memory))
+    run_parts(parser, Options(), (registry, baseline, spread, layer, line, failover, disk, memory))

@@ -113,6 +113,13 @@ def check_next_node_serves_a_damaged_or_missing_blob_and_the_copy_is_repaired(ho
     hosts.until_copied("repaired")
 
 
+def check_damaged_layer_below_a_new_one_is_repaired_soon(hosts):
+    image, copies = stored(hosts, "below")
+    damage(copies[1])
+    hosts.type(f"pull --on p1 {hosts.publish('below:2', '2', *image.layers).name}")
+    eventually(lambda: copies[1].exists() and copies[1].read_bytes() == copies[2].read_bytes())
+
+
 def check_layer_without_a_good_copy_is_named_and_a_push_restores_it(hosts):
     image, copies = stored(hosts, "lost")
     damage(copies[1])

@@ -28,6 +28,7 @@ mod loaded;
 mod none;
 mod progress;
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -319,11 +320,12 @@ pub trait ContainerEngine: Send + Sync + 'static {
     fn inspect_image(&self, image: &ImageReference)
     -> BoxFuture<'_, Result<Option<LocalImage>, EngineError>>;
     /// Streams a local image as the archive of `docker save`. `platform` is a hint for an image
-    /// store that has the image for several.
+    /// store that has the image for several. The archive may lack the layers in `known`.
     fn save(
         &self,
         image: &ImageReference,
         platform: &Platform,
+        known: BTreeSet<Sha256>,
     ) -> BoxFuture<'_, Result<ContextBytes, EngineError>>;
     /// Loads an archive that names the image by [`ImageReference::loaded_name`], or else by its
     /// tag. It may leave out the layers that [`Self::shared_layers`] counts. Idempotent.

@@ -1,5 +1,6 @@
 //! The engine of a node without Docker. All calls fail with a permanent error, so nobody retries.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +59,12 @@ impl ContainerEngine for NoEngine {
         disabled()
     }
 
-    fn save(&self, _: &ImageReference, _: &Platform) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
+    fn save(
+        &self,
+        _: &ImageReference,
+        _: &Platform,
+        _: BTreeSet<Sha256>,
+    ) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
         disabled()
     }
 

@@ -3,6 +3,7 @@
 //! So a call continues while the calling process is paused or after it died. A paused process gets
 //! the reply when it resumes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -207,11 +208,16 @@ impl ContainerEngine for Connection {
         self.engine.shared.fake.inspect_image(image)
     }
 
-    fn save(&self, image: &ImageReference, platform: &Platform) -> BoxFuture<'_, Answer<ContextBytes>> {
+    fn save(
+        &self,
+        image: &ImageReference,
+        platform: &Platform,
+        known: BTreeSet<Sha256>,
+    ) -> BoxFuture<'_, Answer<ContextBytes>> {
         let (image, platform, host) = (image.clone(), platform.clone(), self.engine.clone());
         self.call(|engine| async move {
             sleep_global(host.archive_time()).await;
-            let saved = engine.save(&image, &platform).await;
+            let saved = engine.save(&image, &platform, known).await;
             event!("engine h{} save {image}: {:?}", host.host(), saved.as_ref().map(drop));
             saved
         })

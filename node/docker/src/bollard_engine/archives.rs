@@ -1,6 +1,6 @@
 //! Saves, loads and removes images with the real engine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use tokio_util::io::StreamReader;
 use super::super::classify::{self, Context};
 use super::super::connection::Connection;
 use super::super::{ContextBytes, EngineError, LocalImage};
+use super::containerd::Containerd;
 use super::images::{pinned_name, pulled_image};
 use super::{BollardEngine, HTTP_NOT_FOUND};
 
@@ -105,14 +106,39 @@ impl BollardEngine {
         }
     }
 
+    /// `None`: only the engine itself can export the image.
+    async fn save_from_containerd(
+        &self,
+        connection: &Connection,
+        image: &ImageInspect,
+        platform: &Platform,
+        known: &BTreeSet<Sha256>,
+    ) -> Option<ContextBytes> {
+        let info = self.query(connection.docker.info()).await.ok()??;
+        let containerd = Containerd::of(&info)?;
+
+        let saving = containerd.save(image, platform, known, self.limits.silence);
+        let saved = Runtime::timeout(self.limits.reply, saving).await;
+        let saved = saved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        if let Err(error) = &saved {
+            tracing::info!(%error, "cannot read an image from containerd; the engine exports all of it");
+        }
+        saved.ok()
+    }
+
     pub(super) async fn save_image(
         &self,
         image: &ImageReference,
         platform: &Platform,
+        known: &BTreeSet<Sha256>,
     ) -> Result<ContextBytes, EngineError> {
         let connection = self.connect().await?;
         let missing = || EngineError::NoSuchImage { image: image.familiar() };
         let (name, found) = self.resolve(&connection, image).await?.ok_or_else(missing)?;
+        if let Some(archive) = self.save_from_containerd(&connection, &found, platform, known).await {
+            return Ok(archive);
+        }
+
         let limit = self.silence_for(pulled_image(image, found).size_bytes);
         let any = format!("/images/get?names={}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
         let exact = format!("{any}&platform={}", platform_parameter(platform));

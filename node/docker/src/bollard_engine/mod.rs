@@ -7,6 +7,7 @@ mod archives;
 mod archives_tests;
 mod buildkit;
 mod builds;
+mod containerd;
 mod containers;
 mod convert;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod credentials_tests;
 mod events;
 mod files;
 mod frames;
+mod grpc;
 mod images;
 #[cfg(test)]
 mod images_tests;
@@ -31,6 +33,7 @@ mod time;
 mod usage;
 mod volumes;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -304,9 +307,10 @@ impl ContainerEngine for BollardEngine {
         &self,
         image: &ImageReference,
         platform: &Platform,
+        known: BTreeSet<Sha256>,
     ) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
         let (image, platform) = (image.clone(), platform.clone());
-        Box::pin(async move { self.save_image(&image, &platform).await })
+        Box::pin(async move { self.save_image(&image, &platform, &known).await })
     }
 
     fn load(

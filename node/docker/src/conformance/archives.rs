@@ -1,6 +1,6 @@
 //! Tests of saving, loading and removing images.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ pub async fn archives_conform(engine: &dyn ContainerEngine, published: &ImageRef
     suite.image_in_use_is_not_removed().await;
     suite.shared_layers_may_be_left_out().await;
     suite.layer_in_other_bytes_needs_at_most_a_second_load().await;
+    suite.only_the_containerd_store_saves_no_known_layer().await;
     suite.bad_images_are_not_kept().await;
     suite.broken_stream_loads_nothing().await;
     suite.pulled_image_is_saved_and_removed_by_digest().await;
@@ -76,10 +77,15 @@ impl ArchiveSuite<'_> {
         self.engine.create(&NewContainer { name, spec, labels: BTreeMap::new() }).await
     }
 
+    async fn saved_files(&self, name: &ImageReference, known: &[Sha256]) -> BTreeMap<String, Vec<u8>> {
+        let known = known.iter().copied().collect();
+        let saved = self.engine.save(name, &self.platform, known).await.expect("the image exists");
+        unpack(&saved.try_collect::<Vec<Bytes>>().await.expect("the whole archive").concat())
+    }
+
     /// Checks that the image's archive has all layers of its configuration, and returns them.
     async fn saved_layers(&self, name: &ImageReference) -> Vec<Sha256> {
-        let saved = self.engine.save(name, &self.platform).await.expect("the image exists");
-        let files = unpack(&saved.try_collect::<Vec<Bytes>>().await.expect("the whole archive").concat());
+        let files = self.saved_files(name, &[]).await;
         let json = |path: &str| serde_json::from_slice::<Value>(&files[path]).expect("JSON");
         let config = json(json("manifest.json")[0]["Config"].as_str().expect("a path"));
         let layers = config["rootfs"]["diff_ids"].as_array().expect("a list").iter();
@@ -105,7 +111,7 @@ impl ArchiveSuite<'_> {
 
         self.remove(&both).await;
         self.remove(&both).await;
-        let missing = self.engine.save(&both, &self.platform).await.err();
+        let missing = self.engine.save(&both, &self.platform, BTreeSet::new()).await.err();
         assert!(matches!(missing, Some(EngineError::NoSuchImage { .. })), "{missing:?}");
         assert_eq!(self.inspect(self.published).await.expect("the user's tag stays").id, loaded.id);
         self.remove(self.published).await;
@@ -153,6 +159,18 @@ impl ArchiveSuite<'_> {
         assert_eq!(self.saved_layers(&packed.name).await, packed.diff_ids);
         self.remove(&plain.name).await;
         self.remove(&packed.name).await;
+    }
+
+    async fn only_the_containerd_store_saves_no_known_layer(&self) {
+        let image = self.image(&["known", "new", "known too"]);
+        self.load(&image, 0).await.expect("a good archive");
+        let files = self.saved_files(&image.name, &[image.diff_ids[0], image.diff_ids[2]]).await;
+        let is_saved = |tar: &Vec<u8>| files.values().any(|file| file == tar);
+
+        let saves_all =
+            self.engine.info().await.expect("the engine is running").storage_driver != "overlayfs";
+        assert_eq!(Vec::from_iter(image.blobs.iter().map(is_saved)), [saves_all, true, saves_all]);
+        self.remove(&image.name).await;
     }
 
     async fn assert_not_kept(&self, image: &TestImage, error: &EngineError) {

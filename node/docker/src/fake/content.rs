@@ -2,7 +2,7 @@
 //!
 //! A layer is a real tar of one empty file. The configuration has the size that it stands for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 
 use bytes::Bytes;
@@ -77,8 +77,14 @@ impl Content {
     }
 
     /// The archive of `docker save`: that of Engine 20.10, or one with containerd's names. If
-    /// containerd lacks one blob, it writes none (moby/moby#49473).
-    pub(super) fn archive(&self, tag: Option<&ImageReference>, has_containerd: bool) -> Bytes {
+    /// containerd lacks one blob, it writes none (moby/moby#49473). `left_out`: layers whose blobs
+    /// are neither needed nor written.
+    pub(super) fn archive(
+        &self,
+        tag: Option<&ImageReference>,
+        has_containerd: bool,
+        left_out: &BTreeSet<Sha256>,
+    ) -> Bytes {
         let entry = |bytes: &Bytes, suffix: &str| match has_containerd {
             true => (blob_path(bytes), bytes.clone()),
             // The classic store's folders are not named by their contents.
@@ -89,8 +95,11 @@ impl Content {
         let paths = Vec::from_iter(layers.iter().map(|(path, _)| path));
         let tags = tag.map(|tag| [tag.familiar()]);
         let manifest = json!([{ "Config": config.0, "RepoTags": tags, "Layers": paths }]);
-        let is_complete = self.layers.iter().all(|layer| layer.blob.is_some());
-        let mut files = BTreeMap::from_iter(layers.into_iter().chain([config]).filter(|_| is_complete));
+
+        let is_wanted = |layer: &FakeLayer| !left_out.contains(&layer.diff_id);
+        let is_complete = self.layers.iter().filter(|it| is_wanted(it)).all(|layer| layer.blob.is_some());
+        let wanted = self.layers.iter().zip(layers).filter_map(|(it, file)| is_wanted(it).then_some(file));
+        let mut files = BTreeMap::from_iter(wanted.chain([config]).filter(|_| is_complete));
         files.insert("manifest.json".to_owned(), manifest.to_string().into());
         pack(files)
     }

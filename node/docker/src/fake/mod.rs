@@ -20,7 +20,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -373,9 +373,14 @@ impl ContainerEngine for FakeEngine {
         Box::pin(async move { Ok(self.up()?.image(&image).map(local_image)) })
     }
 
-    fn save(&self, image: &ImageReference, _: &Platform) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
+    fn save(
+        &self,
+        image: &ImageReference,
+        _: &Platform,
+        known: BTreeSet<Sha256>,
+    ) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
         let image = image.clone();
-        Box::pin(async move { self.save_image(&image) })
+        Box::pin(async move { self.save_image(&image, known) })
     }
 
     fn load(

@@ -1,5 +1,6 @@
 //! The fake's image store, classic or containerd's: finding, saving, loading and removing images.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -163,12 +164,20 @@ impl FakeEngine {
     }
 
     /// The stream breaks if the engine goes down.
-    pub(super) fn save_image(&self, image: &ImageReference) -> Result<ContextBytes, EngineError> {
+    pub(super) fn save_image(
+        &self,
+        image: &ImageReference,
+        known: BTreeSet<Sha256>,
+    ) -> Result<ContextBytes, EngineError> {
         let state = self.up()?;
         let found = state.image(image).ok_or_else(|| EngineError::NoSuchImage { image: image.familiar() })?;
         let tag = image.loaded_name().unwrap_or_else(|| image.clone());
-        let archive =
-            found.content.archive(state.local.contains_key(&tag).then_some(&tag), state.has_containerd);
+        let left_out = if state.has_containerd { known } else { BTreeSet::new() };
+        let archive = found.content.archive(
+            state.local.contains_key(&tag).then_some(&tag),
+            state.has_containerd,
+            &left_out,
+        );
         let chunks = Vec::from_iter(archive.chunks(CHUNK_BYTES).map(|chunk| archive.slice_ref(chunk)));
         let (engine, epoch) = (self.clone(), state.epoch);
         Ok(Box::pin(stream::iter(chunks).map(move |chunk| match engine.state.lock().epoch == epoch {
@@ -221,11 +230,12 @@ mod tests {
             [(FakeEngine::new("classic"), 4), (FakeEngine::with_containerd("containerd"), 1)]
         {
             let content = FakeImage::new(&old, vec![10, 20], "amd64").content;
-            let plain = Box::pin(stream::iter([Ok(content.archive(Some(&old), false))]));
+            let plain = Box::pin(stream::iter([Ok(content.archive(Some(&old), false, &BTreeSet::new()))]));
             engine.load(&old, &content.diff_ids(), plain).await.unwrap();
             engine.publish(&new, vec![10, 30]);
             engine.pull(&new, Arc::new(|_| {})).await.unwrap();
-            let saved: Vec<Bytes> = engine.save_image(&new).unwrap().try_collect().await.unwrap();
+            let saved: Vec<Bytes> =
+                engine.save_image(&new, BTreeSet::new()).unwrap().try_collect().await.unwrap();
             assert_eq!(unpack(&saved.concat()).unwrap().len(), files, "{engine:?}");
         }
     }

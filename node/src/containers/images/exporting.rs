@@ -85,7 +85,7 @@ impl Layers {
     }
 
     async fn export(
-        &self,
+        self: &Arc<Self>,
         activity: &Activity,
         name: &ImageReference,
         is_needed: bool,
@@ -96,7 +96,8 @@ impl Layers {
         let (key, mut known) = (&activity.id.0, self.known_layers(activity.id.0.image()).await);
         let (listing, mut blobs) = loop {
             let (listing, fresh) = Box::pin(self.save(activity, name, &known)).await?;
-            let supply = Supply { fresh, ..known.supply(&listing.layers, true) };
+            let is_checked_later = self.check_later_if_safe(&listing, &known);
+            let supply = Supply { fresh, ..known.supply(&listing.layers, !is_checked_later) };
             match self.blobs(&listing.layers, &supply, &activity.observe(no_progress())).await {
                 // The fleet has lost a layer that was left out.
                 Err(LayersError::Unavailable(_)) if !known.layers.is_empty() => {
@@ -114,6 +115,18 @@ impl Layers {
             tracing::info!(image = %key, bytes, ms = began.elapsed().as_millis() as u64, "stored an image");
         }
         Ok(())
+    }
+
+    /// Puts off the check of the known layers, which would make a small change as slow as the image
+    /// is large. Returns false if one of them could not be repaired from another node.
+    fn check_later_if_safe(self: &Arc<Self>, listing: &Listing, known: &KnownLayers) -> bool {
+        let reused = listing.layers.iter().filter_map(|layer| known.holders.get_key_value(&layer.blob));
+        let is_another = |node: &NodeId| *node != self.me() && self.responds(*node);
+        let is_safe = reused.clone().all(|(_, holders)| holders.iter().any(is_another));
+        if is_safe {
+            self.check_soon(reused.map(|(blob, _)| *blob).collect());
+        }
+        is_safe
     }
 
     async fn save(
@@ -140,7 +153,8 @@ impl Layers {
             let (total_bytes, step) = (local.size_bytes.max(current_bytes), ImageStep::Exporting(me));
             shown(PullProgress { current_bytes, total_bytes, step, ..PullProgress::default() });
         });
-        let saved = engine.save(name, platform).await.map_err(failed)?;
+        let saved =
+            engine.save(name, platform, known.layers.keys().copied().collect()).await.map_err(failed)?;
         let unfit = |error| self.archive_error(&format!("the layers of {}", activity.id.0), error);
         let (listing, new) =
             archive::split(&self.store, &known.layers, saved, on_bytes, &on_layer).await.map_err(unfit)?;

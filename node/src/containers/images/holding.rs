@@ -217,13 +217,33 @@ impl Layers {
                 let phase = blob.digest.first_chunk().map_or(0, |it| u64::from_le_bytes(*it)) % period;
                 (before + phase) / period != (now + phase) / period
             });
-            for blob in due {
-                if !matches!(self.store.read_checked(BlobDigest(blob.digest)).await, Ok(Some(_))) {
-                    self.doubt.notify_one();
-                }
-                Runtime::sleep(Duration::from_secs_f64(blob.bytes as f64 / CHECK_BYTES_PER_S)).await;
-            }
+            self.check_blobs(&due).await;
             before = now;
+        }
+    }
+
+    /// Reads these blobs once the work of the moment is done.
+    pub(super) fn check_soon(self: &Arc<Self>, mut blobs: BTreeSet<Blob>) {
+        blobs.retain(|blob| self.checks_to_come.lock().insert(*blob));
+        if blobs.is_empty() {
+            return;
+        }
+        let this = Arc::clone(self);
+        let work = async move {
+            Runtime::sleep(this.pace()).await;
+            this.check_blobs(&blobs).await;
+            this.checks_to_come.lock().retain(|blob| !blobs.contains(blob));
+        };
+        Runtime::run_task("check the layers of a new image", self.until_stopped(Box::pin(work)));
+    }
+
+    /// The store deletes a damaged blob, and [`Self::hold`] then fetches it again.
+    async fn check_blobs(&self, blobs: &BTreeSet<Blob>) {
+        for blob in blobs {
+            if !matches!(self.store.read_checked(BlobDigest(blob.digest)).await, Ok(Some(_))) {
+                self.doubt.notify_one();
+            }
+            Runtime::sleep(Duration::from_secs_f64(blob.bytes as f64 / CHECK_BYTES_PER_S)).await;
         }
     }
 }

@@ -36,7 +36,7 @@ mod saving;
 mod transfer;
 mod waiting;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,6 +116,8 @@ pub(crate) struct Layers {
     copy_after: Mutex<BTreeMap<VariantId, Instant>>,
     /// The layers of pushes that are under way, with the time of their last use.
     staged: Mutex<BTreeMap<Sha256, (Layer, Instant)>>,
+    /// Blobs of new images that this node is about to read.
+    checks_to_come: Mutex<BTreeSet<Blob>>,
     duties: readiness::Duties,
     brought: pruning::Ledger,
     /// By image and by blob.
@@ -147,6 +149,7 @@ impl Layers {
             export_after: Mutex::default(),
             copy_after: Mutex::default(),
             staged: Mutex::default(),
+            checks_to_come: Mutex::default(),
             duties: Default::default(),
             brought: Default::default(),
             turns: Turns::default(),

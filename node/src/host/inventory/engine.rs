@@ -4,6 +4,7 @@
 //! This includes failed and cancelled calls, since the engine may have made the change anyway. It
 //! also records for all calls whether the engine answers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -167,8 +168,9 @@ impl ContainerEngine for TrackedEngine {
         &self,
         image: &ImageReference,
         platform: &Platform,
+        known: BTreeSet<Sha256>,
     ) -> BoxFuture<'_, Result<ContextBytes, EngineError>> {
-        self.observed(None, None, self.engine.save(image, platform))
+        self.observed(None, None, self.engine.save(image, platform, known))
     }
 
     fn load(

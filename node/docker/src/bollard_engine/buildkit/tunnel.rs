@@ -5,50 +5,30 @@
 
 use std::error::Error;
 use std::path::Path;
-use std::task::{Context, Poll};
 
 use bollard_buildkit_proto::moby::buildkit::v1::BytesMessage;
 use bollard_buildkit_proto::moby::buildkit::v1::control_client::ControlClient;
 use futures_util::stream;
-use hyper::body::Incoming;
-use hyper::client::conn::http2;
-use hyper::{Request, Response, Uri};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::Uri;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::net::UnixStream;
-use tonic::body::Body;
-use tonic::codegen::{BoxFuture, Service};
+use tonic::codegen::BoxFuture;
 use tonic::metadata::MetadataKey;
+
+use super::super::grpc;
 
 /// Most bytes of one message, and of those that wait in each direction.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
 
 /// A client of BuildKit's API.
-pub(super) type Control = ControlClient<Sender>;
-
-#[derive(Clone)]
-pub(super) struct Sender(http2::SendRequest<Body>);
-
-impl Service<Request<Body>> for Sender {
-    type Response = Response<Incoming>;
-    type Error = hyper::Error;
-    type Future = BoxFuture<Self::Response, Self::Error>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        Box::pin(self.0.send_request(request))
-    }
-}
+pub(super) type Control = ControlClient<grpc::Sender>;
 
 /// The client works while the returned future is polled.
 pub(super) async fn control(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
 ) -> hyper::Result<(Control, BoxFuture<(), hyper::Error>)> {
-    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-    Ok((ControlClient::with_origin(Sender(sender), Uri::from_static("http://docker")), Box::pin(connection)))
+    let (sender, connection) = grpc::open(stream).await?;
+    Ok((ControlClient::with_origin(sender, Uri::from_static("http://docker")), connection))
 }
 
 /// Connects `session` to the engine until either side ends. `headers`: those of `POST /session`.
@@ -83,7 +63,10 @@ pub(super) async fn carry(
 
 #[cfg(test)]
 mod tests {
+    use hyper::body::Incoming;
     use hyper::service::service_fn;
+    use hyper::{Request, Response};
+    use hyper_util::rt::{TokioExecutor, TokioIo};
 
     use super::*;
 
