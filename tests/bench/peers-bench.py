@@ -12,7 +12,7 @@ from pathlib import Path
 
 from fleet import until
 from hosts import Hosts, require, running_hosts, seconds
-from parts import PartOptions, report, run_parts
+from parts import PartOptions, peak_mib, report, run_parts
 from ratios import record
 
 # Each version answers with its number, and ends at once when it is told to.
@@ -37,6 +37,8 @@ listen tunnel
 POLL_S = 0.01
 # A request whose first packet is lost waits a second, in which a later one may be answered.
 REQUESTS_AT_ONCE = 128
+MANY_FILES, FOLDER_FILES = 200_000, 1_000
+PAUSE_ROUNDS = 7
 
 
 def write_site(hosts: Hosts, ports: str, version: int, more: str = "") -> Path:
@@ -121,14 +123,21 @@ def connection(options: PartOptions) -> None:
         require(record("connection through another host", "two HAProxy", "MiB/s", rounds, 0.8), "the target is missed")
 
 
-def first_points(hosts: Hosts, name: str, count: int) -> list[float]:
-    """The seconds of both programs for new random data in so many files."""
+def start_with_files(hosts: Hosts, name: str, count: int, total_bytes: int) -> Path:
+    """Runs a container on the first host, whose volume has random data in so many files. Returns the volume's folder."""
     placed = ["--name", name, "--session", name, "--on", "p1", "-v", f"{name}:/data", "--restart-on-failure"]
     hosts.command("op", "run", *placed, f"{hosts.registry}/longshore/small:1", "sleep", "3600")
     volume = hosts.show("session", "inspect", name)["volumes"][name]
     folder = Path(hosts.docker(1, "volume", "inspect", "--format", "{{.Mountpoint}}", volume).strip())
     for number in range(count):
-        (folder / str(number)).write_bytes(os.urandom((1 << 30) // count))
+        (parent := folder / str(number // FOLDER_FILES)).mkdir(exist_ok=True)
+        (parent / str(number)).write_bytes(os.urandom(total_bytes // count))
+    return folder
+
+
+def first_points(hosts: Hosts, name: str, count: int) -> list[float]:
+    """The seconds of both programs for new random data in so many files."""
+    folder = start_with_files(hosts, name, count, 1 << 30)
     restic = ["env", "RESTIC_PASSWORD=bench", "restic", "--no-cache", "--repo", str(hosts.folder / name)]
     hosts.run(*restic, "init")
     os.sync()
@@ -149,5 +158,28 @@ def point(options: PartOptions) -> None:
     require(all(met), "a target is missed")
 
 
+def unchanged(options: PartOptions) -> None:
+    """the pause and the node's memory in backups of 200,000 files, of which one has changed"""
+    count = options.scaled(MANY_FILES)
+    with running_hosts(options.longshore) as hosts:
+        folder = start_with_files(hosts, "files", count, count << 10)
+        # A file that was written in the last 2 s is read again.
+        time.sleep(3)
+        first_s = seconds(lambda: hosts.command("point", "create", "files"))
+        node = hosts.nodes[1].pid
+        report(f"the first backup: {first_s:.1f} s, {peak_mib(node):.0f} MiB")
+
+        # This sets the peak back to the present size.
+        Path(f"/proc/{node}/clear_refs").write_text("5")
+        pauses, times = [], []
+        for number in range(PAUSE_ROUNDS):
+            (folder / f"new-{number}").write_text("new")
+            times.append(seconds(lambda: hosts.command("point", "create", "files")))
+            pauses.append(hosts.show("session", "inspect", "files")["newest"]["paused_ms"])
+        pause = f"a pause of {statistics.median(pauses)} ms ({min(pauses)} to {max(pauses)})"
+        report(f"later backups: {statistics.median(times):.1f} s, {pause}, {peak_mib(node):.0f} MiB")
+        require(peak_mib(node) <= 200, "the target is 200 MiB")
+
+
 if __name__ == "__main__":
-    run_parts(argparse.ArgumentParser(description=__doc__), PartOptions(), [deploy, connection, point])
+    run_parts(argparse.ArgumentParser(description=__doc__), PartOptions(), [deploy, connection, point, unchanged])

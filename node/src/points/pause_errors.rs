@@ -37,12 +37,28 @@ impl PauseAdvice {
         )
     }
 
+    /// The error of an attempt that has not paused, since most of `needed_s` is for listing files.
+    pub(super) fn too_many_files(self, files: usize, needed_s: f64, limit_s: f64) -> String {
+        let advice = match self {
+            Self::DefaultBackup => self.text(),
+            // Clones do not help.
+            Self::RequestedPoint => {
+                "allow a longer pause, as in `--points every=15m,pause=30s`; or use \
+                 `x-longshore: {point: {tar: COMMAND, path: FOLDER}}`, which needs none"
+            }
+        };
+        format!(
+            "nothing was paused: looking for changes in {files} files needs about {needed_s:.1} s, and the \
+             pause may take {limit_s} s; {advice}"
+        )
+    }
+
     /// The error of an attempt that has paused for `limit_s` in vain.
     pub(super) fn paused_in_vain(self, limit_s: u64, largest: &str) -> String {
         format!("the changes could not be read within a pause of {limit_s} s; {}{largest}", self.text())
     }
 
-    /// Whether a stored error is one of these two, with this advice. The host's name precedes it.
+    /// Whether a stored error has this advice. The host's name precedes it.
     pub(super) fn is_given_in(self, error: &str) -> bool {
         error.contains(self.text())
     }

@@ -82,6 +82,16 @@ impl Tree {
         self.entries.binary_search_by(|entry| entry.path[..].cmp(path)).ok()
     }
 
+    /// Adds entries that are sorted, and whose paths the tree lacks.
+    pub(crate) fn insert(&mut self, entries: Vec<Entry>) {
+        if self.entries.is_empty() {
+            self.entries = entries;
+        } else if !entries.is_empty() {
+            self.entries.extend(entries);
+            self.entries.sort_by(|a, b| a.path.cmp(&b.path));
+        }
+    }
+
     /// All that is below a folder. It need not follow the folder directly: `a.b` sorts before `a/b`.
     fn descendants(&self, folder: &[u8]) -> &[Entry] {
         let prefix = joined(folder, b"");

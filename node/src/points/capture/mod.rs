@@ -38,6 +38,9 @@ const ROUNDS_MAX: u32 = 4;
 const UNSETTLED_BYTES_MAX: u64 = 32 << 20;
 /// A shorter round says little about the rate.
 const RATE_BYTES_MIN: u64 = 64 << 20;
+/// With fewer files, the time to list them is no part of the estimate of a pause.
+const MANY_FILES: usize = 20_000;
+const LISTINGS_TIMED_MAX: u32 = 3;
 /// The estimate of a pause may be this multiple of its limit. It is over 1, because paused
 /// containers leave more of the processors and the disk.
 const ESTIMATE_MAX: f64 = 1.2;
@@ -496,18 +499,24 @@ impl<'a> Capture<'a> {
         if method == InPause::Clone {
             // The clones are read after the pause, so further rounds would gain nothing.
             self.while_running(1).await?;
-            return Ok(None);
+        } else {
+            self.while_running(ROUNDS_MAX).await?;
         }
-        self.while_running(ROUNDS_MAX).await?;
         self.why_no_pause().await
     }
 
-    /// Estimates how long it takes to read the changed files, at the last round's rate. If the
-    /// containers may not pause for so long, returns a message for the user. `None`: try the pause.
+    /// Estimates how long it takes to list the files, and to read the changed ones at the last
+    /// round's rate. If the containers may not pause for so long, returns a message for the user.
+    /// `None`: try the pause.
     async fn why_no_pause(&mut self) -> Result<Option<String>, Failure> {
-        // No round was long enough to measure the rate.
-        let Some(bytes_per_s) = self.bytes_per_s else { return Ok(None) };
-        let Pending { bytes, largest } = self.reading.scan(AHEAD, |scanner| scanner.pending_bytes()).await?;
+        // There is no rate if no round was long enough to measure it.
+        let mut pending = Pending::default();
+        if self.bytes_per_s.is_some() {
+            pending = self.reading.scan(AHEAD, |scanner| scanner.pending_bytes()).await?;
+        }
+        let Pending { bytes, largest } = pending;
+        let reading_s = self.bytes_per_s.map_or(0.0, |rate| bytes as f64 / rate);
+        let listing_s = self.time_a_listing().await?.as_secs_f64();
 
         // After a failure of this kind, be stricter, to spare the containers another useless pause.
         // Some attempts get the usual tolerance at random, so that they can still succeed.
@@ -518,12 +527,37 @@ impl<'a> Capture<'a> {
             has_exceeded_the_limit_before && !Runtime::random_u64().is_multiple_of(ATTEMPTS_PER_CHANCE);
         let tolerance = if is_strict { ESTIMATE_MAX_AFTER_A_FAILURE } else { ESTIMATE_MAX };
 
-        let needed_s = bytes as f64 / bytes_per_s;
+        let needed_s = listing_s + reading_s;
         let limit_s = self.pause_max().as_secs_f64();
-        if needed_s > limit_s * tolerance {
-            return Ok(Some(advice.not_paused(&mib(bytes), needed_s, limit_s, &name_largest_file(largest))));
+        if needed_s <= limit_s * tolerance {
+            return Ok(None);
         }
-        Ok(None)
+        if listing_s > reading_s {
+            return Ok(Some(advice.too_many_files(
+                self.reading.scanner()?.listed_files(),
+                needed_s,
+                limit_s,
+            )));
+        }
+        Ok(Some(advice.not_paused(&mib(bytes), needed_s, limit_s, &name_largest_file(largest))))
+    }
+
+    /// How long the pause will need to find the changed files. Zero if there are few files.
+    async fn time_a_listing(&mut self) -> Result<Duration, Failure> {
+        if self.reading.scanner()?.listed_files() < MANY_FILES {
+            return Ok(Duration::ZERO);
+        }
+        // The first listing may have to read from the disk what the pause then finds cached.
+        let mut shortest = Duration::MAX;
+        for _ in 0..LISTINGS_TIMED_MAX {
+            let began = Instant::now();
+            self.reading.scan(AHEAD, |scanner| scanner.count_files()).await?;
+            shortest = shortest.min(began.elapsed());
+            if shortest < self.pause_max() / 2 {
+                break;
+            }
+        }
+        Ok(shortest)
     }
 
     /// Ends the job with `error`, and without a pause. What it has read stays as a draft, whose

@@ -11,11 +11,9 @@ use crate::range::FileIndex;
 use crate::tree::Entry;
 use crate::{PointError, shown};
 
-/// A listed file, compared with the present tree.
+/// How a listed file relates to the present tree.
 struct Compared {
-    /// Without details and extents.
-    entry: Entry,
-    /// The position of the entry that has them.
+    /// The position of the entry that has its details and extents.
     former: Option<usize>,
     must_be_read: bool,
 }
@@ -64,26 +62,52 @@ impl Scanner {
     }
 
     /// Replaces the tree of a volume by one with the listed files, and notes what has to be read.
-    fn replace_tree(&mut self, volume: usize, listed: Vec<Listed>) {
-        let compared = self.compare(&self.volumes[volume], listed);
+    fn replace_tree(&mut self, volume: usize, mut listed: Vec<Listed>) {
+        let mut stays = self.drop_unchanged(&self.volumes[volume], &mut listed).into_iter();
         let entries = &mut self.volumes[volume].tree.entries;
-        let mut before = mem::replace(entries, Vec::with_capacity(compared.len()));
-        for Compared { mut entry, former, must_be_read } in compared {
-            if let Some(former) = former.map(|at| &mut before[at]) {
+        let mut before = Vec::from_iter(entries.extract_if(.., |_| stays.next() != Some(true)));
+
+        let (mut changed, compared) = self.compare(&Vec::from_iter(&before), listed);
+        let tree = &mut self.volumes[volume].tree;
+        for (count, (entry, compared)) in changed.iter_mut().zip(compared).enumerate() {
+            if let Some(former) = compared.former.map(|at| &mut before[at]) {
                 entry.details = mem::take(&mut former.details);
                 entry.extents = mem::take(&mut former.extents);
             }
-            if must_be_read {
+            if compared.must_be_read {
+                let position = count + tree.entries.partition_point(|unchanged| unchanged.path < entry.path);
                 let is_large = entry.stat.size >= self.limits.large_bytes;
                 let queue = if is_large { &mut self.large } else { &mut self.small };
-                queue.push_back(FileIndex { volume, entry: entries.len() });
+                queue.push_back(FileIndex { volume, entry: position });
             }
-            entries.push(entry);
         }
+        tree.insert(changed);
     }
 
-    fn compare(&self, volume: &Volume, listed: Vec<Listed>) -> Vec<Compared> {
-        let before = &volume.tree.entries;
+    /// Removes the files from `listed` whose entries in the tree stay as they are. Returns for each
+    /// entry whether it does. Most files are of this kind, so it makes only one pass over both.
+    fn drop_unchanged(&self, volume: &Volume, listed: &mut Vec<Listed>) -> Vec<bool> {
+        let entries = &volume.tree.entries;
+        let (mut stays, mut at) = (vec![false; entries.len()], 0);
+        listed.retain(|Listed { path, stat, .. }| {
+            at += entries[at..].iter().take_while(|entry| entry.path < *path).count();
+            let Some(old) = entries.get(at).filter(|entry| entry.path == *path) else { return true };
+            // Which name of a file has its content depends on its other names.
+            stays[at] = !stat.is_linked && old.is_settled && old.stat == *stat && !self.must_read_again(old);
+            !stays[at]
+        });
+        listed.shrink_to_fit();
+        stays
+    }
+
+    /// For a file that is settled, and has not changed.
+    fn must_read_again(&self, entry: &Entry) -> bool {
+        self.is_mapped(&entry.stat) || self.has_sparse_pack(entry)
+    }
+
+    /// Returns an entry without details and extents for each listed file, and how it relates to
+    /// those `before`, which are sorted.
+    fn compare(&self, before: &[&Entry], listed: Vec<Listed>) -> (Vec<Entry>, Vec<Compared>) {
         let (by_inode, mut is_taken) = (unique_inodes(before), vec![false; before.len()]);
         let mut first_names = BTreeMap::new();
         let compare = |Listed { path, stat, nested }| {
@@ -93,19 +117,18 @@ impl Scanner {
                 entry.same_as = Some(first.clone()).filter(|first| *first != entry.path);
             }
             if entry.same_as.is_some() {
-                return Compared { entry, former: None, must_be_read: false };
+                return (entry, Compared { former: None, must_be_read: false });
             }
-            let by_path = || volume.tree.position(&entry.path);
+            let by_path = || before.binary_search_by(|old| old.path.cmp(&entry.path)).ok();
             let is_same = |at: &usize| before[*at].stat == stat || by_path().is_none();
             let moved = by_inode.get(&stat.inode).copied().flatten().filter(|_| nested.is_none());
             let former = moved.filter(is_same).or_else(by_path);
             let former = former.filter(|at| !mem::replace(&mut is_taken[*at], true));
-            let settled = former.map(|at| &before[at]).filter(|old| old.is_settled && old.stat == stat);
+            let settled = former.map(|at| before[at]).filter(|old| old.is_settled && old.stat == stat);
             entry.is_settled = settled.is_some();
-            let must_be_read = settled.is_none_or(|old| self.is_mapped(&stat) || self.has_sparse_pack(old));
-            Compared { entry, former, must_be_read }
+            (entry, Compared { former, must_be_read: settled.is_none_or(|old| self.must_read_again(old)) })
         };
-        listed.into_iter().map(compare).collect()
+        listed.into_iter().map(compare).unzip()
     }
 
     /// What a round at rest would have to read at this moment, between two rounds. It cannot know
@@ -116,9 +139,14 @@ impl Scanner {
     pub fn pending_bytes(&self) -> Result<Pending, PointError> {
         let mut pending = Pending::default();
         for volume in &self.volumes {
-            let compared = self.compare(volume, volume.list()?);
-            for Compared { entry, .. } in compared.into_iter().filter(|file| file.must_be_read) {
-                let bytes = self.bytes_of(volume, &entry);
+            let mut listed = volume.list()?;
+            let stays = self.drop_unchanged(volume, &mut listed);
+            let entries = volume.tree.entries.iter().zip(stays);
+            let before = Vec::from_iter(entries.filter_map(|(entry, stays)| (!stays).then_some(entry)));
+
+            let (changed, compared) = self.compare(&before, listed);
+            for (entry, _) in changed.iter().zip(compared).filter(|(_, it)| it.must_be_read) {
+                let bytes = self.bytes_of(volume, &entry.path, entry.stat.size);
                 pending.bytes += bytes;
                 if bytes > pending.largest.as_ref().map_or(0, |(_, _, most)| *most) {
                     pending.largest = Some((volume.name.clone(), shown(&entry.path), bytes));
@@ -128,6 +156,14 @@ impl Scanner {
         Ok(pending)
     }
 
+    /// Lists the volumes, as each round does first, and returns the number of their files.
+    ///
+    /// # Errors
+    /// If a volume cannot be listed.
+    pub fn count_files(&self) -> Result<usize, PointError> {
+        self.volumes.iter().map(|volume| Ok(volume.list()?.len())).sum()
+    }
+
     /// About how many bytes a point of the volumes would have. Reads no file.
     ///
     /// # Errors
@@ -135,19 +171,18 @@ impl Scanner {
     pub fn total_bytes(&self) -> Result<u64, PointError> {
         let mut total = 0;
         for volume in &self.volumes {
-            let compared = self.compare(volume, volume.list()?);
-            let files = compared.iter().map(|file| &file.entry).filter(|entry| entry.stat.kind == Kind::File);
-            total += files.map(|entry| self.bytes_of(volume, entry)).sum::<u64>();
+            let files = volume.list()?.into_iter().filter(|file| file.stat.kind == Kind::File);
+            total += files.map(|file| self.bytes_of(volume, &file.path, file.stat.size)).sum::<u64>();
         }
         Ok(total)
     }
 
-    fn bytes_of(&self, volume: &Volume, entry: &Entry) -> u64 {
-        match entry.stat.size {
-            size if size < self.limits.large_bytes => size,
-            // The round reports a file that cannot be read.
-            size => without_holes(&*volume.files, entry).unwrap_or(size),
+    fn bytes_of(&self, volume: &Volume, path: &[u8], size: u64) -> u64 {
+        if size < self.limits.large_bytes {
+            return size;
         }
+        // The round reports a file that cannot be read.
+        without_holes(&*volume.files, path, size).unwrap_or(size)
     }
 
     /// Whether any volume has a regular file on disk that no tar replaces.
@@ -164,10 +199,10 @@ impl Scanner {
     }
 }
 
-fn without_holes(files: &dyn VolumeFiles, entry: &Entry) -> io::Result<u64> {
-    let (reader, mut offset, mut bytes) = (files.read(&entry.path, false)?, 0, 0);
+fn without_holes(files: &dyn VolumeFiles, path: &[u8], size: u64) -> io::Result<u64> {
+    let (reader, mut offset, mut bytes) = (files.read(path, false)?, 0, 0);
     while let Some(data) = reader.data_from(offset)? {
-        offset = data.end.min(entry.stat.size);
+        offset = data.end.min(size);
         if data.start >= offset {
             break;
         }
@@ -177,7 +212,7 @@ fn without_holes(files: &dyn VolumeFiles, entry: &Entry) -> io::Result<u64> {
 }
 
 /// The position of the file with each inode number. `None`: several file systems have that number.
-fn unique_inodes(entries: &[Entry]) -> BTreeMap<u64, Option<usize>> {
+fn unique_inodes(entries: &[&Entry]) -> BTreeMap<u64, Option<usize>> {
     let mut found = BTreeMap::new();
     for (at, entry) in entries.iter().enumerate().filter(|(_, entry)| entry.same_as.is_none()) {
         found.entry(entry.stat.inode).and_modify(|only| *only = None).or_insert(Some(at));

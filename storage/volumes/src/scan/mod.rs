@@ -209,6 +209,11 @@ impl Scanner {
         self.data_bytes
     }
 
+    /// The files of all kinds that the last round has listed.
+    pub fn listed_files(&self) -> usize {
+        self.volumes.iter().map(|volume| volume.tree.entries.len()).sum()
+    }
+
     /// The largest file that the round has not finished: volume, quoted path and size.
     pub fn largest_unread(&self) -> Option<(String, String, u64)> {
         let file = self.unread().max_by_key(|file| self.entry(*file).stat.size)?;

@@ -2,6 +2,7 @@
 
 mod blobs;
 mod clones;
+mod listing;
 mod ranges;
 mod repacking;
 #[path = "../../../../tests/src/skips.rs"]

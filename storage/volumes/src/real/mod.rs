@@ -4,6 +4,8 @@
 //! name by name without following links, and a file is opened for reading only once it is known to
 //! be a regular one: opening a device can have effects.
 
+mod walk;
+
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -130,26 +132,6 @@ impl RealVolume {
         let has_false_holes = fs::fstatfs(&file)?.f_type == self.false_holes_on;
         Ok(if has_false_holes { Box::new(WithoutHoles(file)) } else { Box::new(file) })
     }
-
-    /// `own`: the device of the volume's own folder.
-    fn list_folder(&self, path: &[u8], own: fs::Dev, all: &mut Vec<Listed>) -> io::Result<()> {
-        let folder = self.folder(path)?;
-        for entry in fs::Dir::read_from(&folder)? {
-            let entry = entry.map_err(error_of)?;
-            let name = entry.file_name().to_bytes();
-            if name == b"." || name == b".." {
-                continue;
-            }
-            let found = match fs::statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW) {
-                Err(Errno::NOENT) => continue,
-                found => found?,
-            };
-            let nested = Some(found.st_dev).filter(|device| *device != own);
-            let path = if path.is_empty() { name.to_vec() } else { [path, b"/", name].concat() };
-            all.extend(stat_of(&found).map(|stat| Listed { path, stat, nested }));
-        }
-        Ok(())
-    }
 }
 
 /// It changes no time of the folder, and vanishes with its descriptor, also in a crash.
@@ -207,22 +189,7 @@ impl VolumeFiles for RealVolume {
     }
 
     fn list_nested(&self) -> io::Result<Vec<Listed>> {
-        let top = fs::fstat(&self.top)?;
-        let stat = stat_of(&top).ok_or(ErrorKind::NotFound)?;
-        let (mut all, mut next) = (vec![Listed { path: Vec::new(), stat, nested: None }], 0);
-        while let Some(Listed { path, stat, .. }) = all.get(next) {
-            if stat.kind == Kind::Folder {
-                match self.list_folder(&path.clone(), top.st_dev, &mut all) {
-                    Err(error) if error.kind() == ErrorKind::NotFound && next > 0 => {}
-                    listed => listed?,
-                }
-            }
-            next += 1;
-        }
-        all.sort_by(|a, b| a.path.cmp(&b.path));
-        // A folder that changes while it is read can show a name twice.
-        all.dedup_by(|a, b| a.path == b.path);
-        Ok(all)
+        walk::list(self)
     }
 
     fn is_empty(&self) -> io::Result<bool> {

@@ -1,0 +1,59 @@
+//! Listings of many files, and what a round makes of them.
+
+use super::*;
+
+#[test]
+fn wide_and_deep_folders_are_listed_whole_and_in_order() {
+    let (source, volume) = folder();
+    let wide = (0..9_000).map(|number| format!("wide/{number}"));
+    // `a.b` sorts between `a` and what is in it.
+    let deep = (0..200).flat_map(|number| ["a.b", "a/b/c", "a0"].map(|name| format!("deep/{number}/{name}")));
+    for (size, path) in wide.chain(deep).map(|path| source.path().join(path)).enumerate() {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::File::create(path).unwrap().set_len(size as u64).unwrap();
+    }
+
+    let listed = volume.list().unwrap().into_iter();
+    let lines = listed.map(|(path, stat)| format!("{} {}\n", path.escape_ascii(), stat.inode));
+    let found = run_shell(source.path(), r"find . -printf '%P %i\n' | LC_ALL=C sort");
+    assert_eq!(String::from_iter(lines), String::from_utf8(found).unwrap());
+}
+
+/// Each change writes a file of this size, or else removes it.
+fn changes() -> impl Strategy<Value = Vec<(u8, Option<usize>)>> {
+    prop::collection::vec((0..30u8, prop::option::of(1..300usize)), 0..20)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 200, rng_seed: RngSeed::Fixed(83), ..Default::default() })]
+
+    #[test]
+    fn round_reads_only_the_changed_files_among_settled_ones(rounds in prop::collection::vec(changes(), 1..5)) {
+        let ((source, volume, seconds), mut store) = (memory(), Store::default());
+        let (mut scanner, mut files) = (store.scanner(&volume, None), BTreeMap::new());
+        for (number, changes) in (0..).zip(rounds) {
+            let before = files.clone();
+            for (name, size) in changes {
+                let name = name.to_string();
+                if let Some(size) = size {
+                    let bytes = vec![number; size];
+                    source.put(&name, bytes.clone());
+                    files.insert(name, bytes);
+                } else if files.remove(&name).is_some() {
+                    volume.remove(name.as_bytes(), Kind::File).unwrap();
+                }
+            }
+            seconds.fetch_add(3, Ordering::Relaxed);
+
+            let changed = files.iter().filter(|(name, bytes)| before.get(*name) != Some(bytes));
+            let changed_bytes = changed.map(|(_, bytes)| bytes.len() as u64).sum::<u64>();
+            prop_assert_eq!(scanner.pending_bytes().unwrap().bytes, changed_bytes);
+            prop_assert_eq!(round(&mut scanner, Round::Running).unwrap(), changed_bytes);
+        }
+
+        let (point, _) = store.finish(scanner);
+        let (root, trees) = store.load(point).unwrap();
+        let saved = |entry: &Entry| (entry.path.escape_ascii().to_string(), store.content(&root, entry));
+        prop_assert_eq!(Vec::from_iter(trees[0].entries[1..].iter().map(saved)), Vec::from_iter(files));
+    }
+}
