@@ -111,6 +111,8 @@ fn folder_in_place(hosts: &Hosts) {
     hosts.write("place/src/code", "2");
     assert!(!is_unchanged());
     assert_eq!(shell(hosts, "place-app", "cat /src/code"), "2");
+    hosts.run(0, "rollback place").ok();
+    assert_eq!(shell(hosts, "place-app", "cat /src/code"), "1", "a rollback brings back the files of a copy");
 
     hosts.write("place/uploads/mine", "mine");
     let again = hosts.deploy(0, &file).env("VERSION", "2").run();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use longshore_api::types::*;
+use longshore_model::container::FolderSource;
 use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{self as model, *};
 
@@ -47,12 +48,17 @@ fn keep_present_state(service: &mut model::Service, project: &Project) {
         let mut present = project.services.iter().flat_map(|service| &service.setup().data.sources);
         let Some(today) = present.find(|today| today.path == source.path) else { continue };
         // `only_adds`: the folder is updated from Git, but also has the user's own files, so hosts
-        // remove none. `in_place`: the host and path of the user's own folder, if containers use
-        // that.
-        if today.is_data || *today.only_adds || today.in_place != source.in_place {
+        // remove none.
+        if today.is_data || *today.only_adds || path_in_use(today, project) != path_in_use(source, project) {
             source.clone_from(today);
         }
     }
+}
+
+/// The path of the user's own folder, if containers use that. On another host they have a copy.
+fn path_in_use<'a>(source: &'a FolderSource, project: &Project) -> Option<&'a str> {
+    let (host, path) = source.in_place.as_ref()?;
+    project.home.is_none_or(|home| home == *host).then_some(path)
 }
 
 /// The deploy to which a rollback returns: the one with the number `to`, or else the last good one
