@@ -79,6 +79,10 @@ pub(crate) fn is_of_the_host(attribute: &[u8]) -> bool {
 pub trait VolumeFiles: Send + Sync + Debug {
     /// Makes all writes durable. Returns the time before that, on the clock that stamps the files.
     fn sync(&self) -> io::Result<i128>;
+    /// How many threads should share the calls for many files.
+    fn threads(&self) -> usize {
+        1
+    }
     /// Free bytes of its disk.
     fn free_bytes(&self) -> io::Result<u64>;
     /// The volume's own folder and everything in it, sorted by path.
@@ -127,6 +131,8 @@ pub trait FileReader: Send + Sync {
     fn finds_holes(&self) -> bool {
         true
     }
+    /// Lets the disk begin to read bytes that will be needed soon.
+    fn prefetch(&self, _bytes: Range<u64>) {}
     /// Fills `buffer`; less only at the end of the file. Returns the number of bytes.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 }
@@ -143,4 +149,6 @@ pub trait FileWriter: Send {
     /// Added bytes are a hole.
     fn set_len(&self, len: u64) -> io::Result<()>;
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+    /// Lets the disk begin to write these bytes, so that the next sync has less to do.
+    fn begin_writeback(&self, _bytes: Range<u64>) {}
 }

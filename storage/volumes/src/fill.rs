@@ -4,16 +4,22 @@
 //! written, which keeps the end of a planned move short.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::files::{FileReader, Kind, Stat, VolumeFiles, is_of_the_host};
 use crate::seal::PointKeys;
+use crate::threads::{TASK_FILES, run_all};
 use crate::tree::{Entry, Extent, Tree};
 use crate::{PointError, shown};
 
 /// Most bytes and pieces of a batch.
 const BATCH_BYTES: u32 = 4 << 20;
 const BATCH_PIECES: usize = 1_024;
+/// Shorter writes are left to the sync, which can join those of many files.
+const WRITEBACK_BYTES_MIN: u64 = 256 << 10;
+/// Files that a batch reads back at a time. One small read after another would leave the disk idle.
+const PREFETCHED_FILES: usize = 32;
 
 /// A chunk that has to be written into a file of the tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,23 +58,11 @@ impl Filler {
         for old in present.entries.iter().rev().filter(|old| !stays(old)) {
             files.remove(&old.path, old.stat.kind).map_err(PointError::io("remove", &old.path))?;
         }
+        create_files(&*files, present, &tree)?;
+
         let (mut pieces, mut touched) = (Vec::new(), Vec::new());
-        for (at, entry) in tree.entries.iter().enumerate() {
-            let old = present.find(&entry.path).filter(|old| can_become(old, entry));
-            if old.is_none() && !entry.path.is_empty() {
-                let created = match &entry.same_as {
-                    Some(first) => files.link(first, &entry.path),
-                    None => files.create(&entry.path, &entry.stat, &entry.details.target),
-                };
-                created.map_err(PointError::io("create", &entry.path))?;
-            }
-            if entry.same_as.is_some() {
-                continue;
-            }
-            if entry.stat.size != old.map_or(0, |old| old.stat.size) {
-                let resized = files.write(&entry.path).and_then(|file| file.set_len(entry.stat.size));
-                resized.map_err(PointError::io("resize", &entry.path))?;
-            }
+        for (at, entry) in tree.entries.iter().enumerate().filter(|(_, entry)| entry.same_as.is_none()) {
+            let old = predecessor(present, entry);
             let has = old.iter().flat_map(|old| &old.extents).map(|extent| (extent.at, extent.chunk.id));
             let (has, before): (BTreeSet<_>, _) = (has.collect(), pieces.len());
             let missing = entry.extents.iter().filter(|extent| !has.contains(&(extent.at, extent.chunk.id)));
@@ -136,7 +130,11 @@ impl Filler {
             // Few large writes fill whole pages, which the kernel then need not clear first.
             for run in of_file.chunk_by(|a, b| a.extent.end() == b.extent.at) {
                 let bytes: Vec<&[u8]> = contents.by_ref().take(run.len()).map(Vec::as_slice).collect();
-                file.write_at(&bytes.concat(), run[0].extent.at).map_err(PointError::io("write", path))?;
+                let range = range_of(run);
+                file.write_at(&bytes.concat(), range.start).map_err(PointError::io("write", path))?;
+                if range.end - range.start >= WRITEBACK_BYTES_MIN {
+                    file.begin_writeback(range);
+                }
             }
         }
         Ok(())
@@ -147,10 +145,16 @@ impl Filler {
     /// # Errors
     /// If the disk refuses, or the volume differs from the tree.
     pub fn finish(&self) -> Result<(), PointError> {
-        for entry in self.touched.iter().rev().map(|at| &self.tree.entries[*at]) {
+        let touched = Vec::from_iter(self.touched.iter().map(|at| &self.tree.entries[*at]));
+        let set_metadata = |entry: &Entry| {
             let set = self.files.set_metadata(&entry.path, &entry.stat, &entry.details);
-            set.map_err(PointError::io("set owner, mode and attributes of", &entry.path))?;
-        }
+            set.map_err(PointError::io("set owner, mode and attributes of", &entry.path))
+        };
+        // The mode of a folder may lock this process out, so it comes after all that is in it.
+        let (folders, others): (Vec<&Entry>, Vec<&Entry>) =
+            touched.iter().partition(|entry| is_folder(entry));
+        for_each(&*self.files, &others, set_metadata)?;
+        folders.into_iter().rev().try_for_each(set_metadata)?;
         self.files.sync().map_err(PointError::io("sync", b""))?;
         let differs = |path: &[u8], what| Err(PointError::Differs { path: shown(path), what });
         let listed = self.files.list().map_err(PointError::io("list", b""))?;
@@ -165,13 +169,13 @@ impl Filler {
                 return differs(&entry.path, "size, owner, mode or time");
             }
         }
-        for entry in self.touched.iter().map(|at| &self.tree.entries[*at]) {
+        for_each(&*self.files, &touched, |entry| {
             let found = self.files.details(&entry.path, entry.stat.kind);
             if found.map_err(PointError::io("read", &entry.path))? != entry.details {
                 return differs(&entry.path, "attributes");
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Reads pieces back from the disk.
@@ -179,20 +183,90 @@ impl Filler {
     /// # Errors
     /// If one differs from its chunk.
     pub fn verify(&self, pieces: &[Piece]) -> Result<(), PointError> {
-        for of_file in pieces.chunk_by(|a, b| a.entry == b.entry) {
-            let path = &self.tree.entries[of_file[0].entry].path;
-            let first = self.pieces.partition_point(|piece| piece.entry < of_file[0].entry);
-            // Dropping the cache again would discard what the kernel has read ahead.
-            let reader = self.files.read(path, self.pieces[first] == of_file[0]);
-            let reader = reader.map_err(PointError::io("read", path))?;
-            for piece in of_file {
-                if self.read(&*reader, piece).map_err(PointError::io("read", path))?.is_none() {
-                    return Err(PointError::Differs { path: shown(path), what: "content" });
+        let by_file = Vec::from_iter(pieces.chunk_by(|a, b| a.entry == b.entry));
+        for some in by_file.chunks(PREFETCHED_FILES) {
+            let readers: Vec<_> =
+                some.iter().map(|of_file| self.open_on_disk(of_file)).collect::<Result<_, _>>()?;
+            for (of_file, reader) in some.iter().zip(readers) {
+                let path = &self.tree.entries[of_file[0].entry].path;
+                for piece in *of_file {
+                    if self.read(&*reader, piece).map_err(PointError::io("read", path))?.is_none() {
+                        return Err(PointError::Differs { path: shown(path), what: "content" });
+                    }
                 }
             }
         }
         Ok(())
     }
+
+    /// Opens the file of these pieces, and lets the disk begin to read them.
+    fn open_on_disk(&self, of_file: &[Piece]) -> Result<Box<dyn FileReader>, PointError> {
+        let path = &self.tree.entries[of_file[0].entry].path;
+        let first = self.pieces.partition_point(|piece| piece.entry < of_file[0].entry);
+        // Dropping the cache again would discard what the kernel has read ahead.
+        let drops_cache = self.pieces[first] == of_file[0];
+        let reader = self.files.read(path, drops_cache).map_err(PointError::io("read", path))?;
+        for run in of_file.chunk_by(|a, b| a.extent.end() == b.extent.at) {
+            reader.prefetch(range_of(run));
+        }
+        Ok(reader)
+    }
+}
+
+/// The bytes of a file that some pieces cover, which follow each other.
+fn range_of(run: &[Piece]) -> Range<u64> {
+    run[0].extent.at..run[run.len() - 1].extent.end()
+}
+
+fn is_folder(entry: &Entry) -> bool {
+    entry.stat.kind == Kind::Folder
+}
+
+/// Works on many files in any order, with as many threads as suit the volume.
+fn for_each(
+    files: &dyn VolumeFiles,
+    entries: &[&Entry],
+    work: impl Fn(&Entry) -> Result<(), PointError> + Sync,
+) -> Result<(), PointError> {
+    let tasks = entries.chunks(TASK_FILES).collect();
+    run_all(tasks, files.threads(), |task: &[&Entry]| task.iter().copied().try_for_each(&work))
+}
+
+/// The file of the volume that is turned into `entry`.
+fn predecessor<'a>(present: &'a Tree, entry: &Entry) -> Option<&'a Entry> {
+    present.find(&entry.path).filter(|old| can_become(old, entry))
+}
+
+/// Creates the files of `tree` that the volume lacks, and sets the sizes that no write will set.
+fn create_files(files: &dyn VolumeFiles, present: &Tree, tree: &Tree) -> Result<(), PointError> {
+    let create = |entry: &Entry| {
+        let old = predecessor(present, entry);
+        if old.is_none() && !entry.path.is_empty() {
+            let created = match &entry.same_as {
+                Some(first) => files.link(first, &entry.path),
+                None => files.create(&entry.path, &entry.stat, &entry.details.target),
+            };
+            created.map_err(PointError::io("create", &entry.path))?;
+        }
+
+        let has_its_size = entry.same_as.is_some() || entry.stat.size == old.map_or(0, |old| old.stat.size);
+        let is_one_write =
+            old.is_none() && matches!(entry.extents[..], [only] if only.end() == entry.stat.size);
+        if has_its_size || is_one_write {
+            return Ok(());
+        }
+        let resized = files.write(&entry.path).and_then(|file| file.set_len(entry.stat.size));
+        resized.map_err(PointError::io("resize", &entry.path))
+    };
+
+    // A file needs its folder, and a further name needs the first one.
+    let (folders, others): (Vec<&Entry>, Vec<&Entry>) =
+        tree.entries.iter().partition(|entry| is_folder(entry));
+    let (first_names, further_names): (Vec<&Entry>, Vec<&Entry>) =
+        others.iter().partition(|entry| entry.same_as.is_none());
+    folders.into_iter().try_for_each(create)?;
+    for_each(files, &first_names, create)?;
+    for_each(files, &further_names, create)
 }
 
 /// What a restore reproduces exactly.
@@ -211,7 +285,7 @@ fn is_same_time(found_ns: i128, wanted_ns: i128) -> bool {
 /// Whether writing and setting metadata is enough to turn one file into the other.
 fn can_become(old: &Entry, new: &Entry) -> bool {
     let data = new.data(1);
-    let is_covered = |range: &std::ops::Range<u64>| {
+    let is_covered = |range: &Range<u64>| {
         let after = data.partition_point(|other| other.start <= range.start);
         let end = range.end.min(new.stat.size);
         range.start >= end || after.checked_sub(1).is_some_and(|at| data[at].end >= end)

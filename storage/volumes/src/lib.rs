@@ -26,6 +26,7 @@ mod seal;
 mod single;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod tree;
 mod untar;
 

@@ -8,10 +8,12 @@ mod walk;
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, SeekFrom, Timespec, Uid};
 use rustix::io::Errno;
@@ -24,6 +26,7 @@ const XATTR_BYTES_MAX: usize = 64 << 10;
 /// The type of ZFS in statfs(2). Before 2.2.4, it can report fresh data as a hole
 /// (openzfs/zfs#15526, #15933).
 pub const ZFS: fs::FsWord = 0x2fc1_2fc1;
+const THREADS_MAX: usize = 8;
 const KINDS: [(Kind, FileType); 6] = [
     (Kind::Folder, FileType::Directory),
     (Kind::File, FileType::RegularFile),
@@ -101,8 +104,10 @@ impl RealVolume {
 
     fn folder(&self, path: &[u8]) -> io::Result<OwnedFd> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let mut folder = fs::openat(&self.top, ".", flags, Mode::empty())?;
-        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+        let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
+        let first = checked(names.next().unwrap_or(b"."))?;
+        let mut folder = fs::openat(&self.top, first, flags, Mode::empty()).map_err(error_of)?;
+        for name in names {
             folder = fs::openat(&folder, checked(name)?, flags, Mode::empty()).map_err(error_of)?;
         }
         Ok(folder)
@@ -169,6 +174,13 @@ impl VolumeFiles for RealVolume {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         fs::syncfs(&self.top)?;
         Ok(now.as_nanos() as i128)
+    }
+
+    fn threads(&self) -> usize {
+        // The answer takes several reads of files.
+        static CORES: LazyLock<usize> =
+            LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+        CORES.min(THREADS_MAX)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -303,6 +315,13 @@ impl VolumeFiles for RealVolume {
     }
 }
 
+/// Advice only saves time, so its failure does not matter.
+fn advise(file: &File, bytes: Range<u64>, advice: fs::Advice) {
+    if let Some(len) = NonZeroU64::new(bytes.end - bytes.start) {
+        let _ = fs::fadvise(file, bytes.start, Some(len), advice);
+    }
+}
+
 impl FileReader for File {
     fn stat(&self) -> io::Result<Stat> {
         Ok(stat_of(&fs::fstat(self)?).ok_or(ErrorKind::NotFound)?)
@@ -314,6 +333,10 @@ impl FileReader for File {
             Err(Errno::NXIO) => Ok(None),
             data => Ok(Some(data?)),
         }
+    }
+
+    fn prefetch(&self, bytes: Range<u64>) {
+        advise(self, bytes, fs::Advice::WillNeed);
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -355,5 +378,10 @@ impl FileWriter for File {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.write_all_at(bytes, offset)
+    }
+
+    fn begin_writeback(&self, bytes: Range<u64>) {
+        // Linux starts to write the dirty pages of the range, and does not wait for them.
+        advise(self, bytes, fs::Advice::DontNeed);
     }
 }

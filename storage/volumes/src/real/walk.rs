@@ -2,21 +2,16 @@
 
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
-use std::thread;
 
 use parking_lot::Mutex;
 use rustix::fs::{self, AtFlags, RawDir};
 use rustix::io::Errno;
 
 use super::{RealVolume, error_of, stat_of};
-use crate::files::{Kind, Listed};
+use crate::files::{Kind, Listed, VolumeFiles};
+use crate::threads::{TASK_FILES, run_all};
 use crate::tree::joined;
 
-/// Most files of one task, so that the threads can share a large folder.
-const TASK_FILES: usize = 1_024;
-/// With fewer tasks, a further thread costs more than it saves.
-const TASKS_PER_THREAD: usize = 4;
-const THREADS_MAX: usize = 8;
 /// For the names that one call of the kernel returns.
 const NAMES_BYTES: usize = 32 << 10;
 
@@ -43,7 +38,7 @@ struct Walk<'a> {
     further_tasks: Mutex<Vec<Task>>,
 }
 
-/// As [`VolumeFiles::list_nested`](crate::VolumeFiles::list_nested).
+/// As [`VolumeFiles::list_nested`].
 pub(super) fn list(volume: &RealVolume) -> io::Result<Vec<Listed>> {
     let top = fs::fstat(&volume.top)?;
     let own_folder =
@@ -53,7 +48,7 @@ pub(super) fn list(volume: &RealVolume) -> io::Result<Vec<Listed>> {
 
     let mut tasks = vec![Task::for_all_in(Vec::new())];
     while !tasks.is_empty() {
-        walk.run_all(tasks)?;
+        run_all(tasks, volume.threads(), |task| walk.run(task))?;
         tasks = std::mem::take(walk.further_tasks.get_mut());
     }
     Ok(merged(walk.batches.into_inner()))
@@ -72,25 +67,6 @@ fn merged(mut batches: Vec<Vec<Listed>>) -> Vec<Listed> {
 }
 
 impl Walk<'_> {
-    fn run_all(&self, tasks: Vec<Task>) -> io::Result<()> {
-        let threads = match tasks.len() / TASKS_PER_THREAD {
-            0 | 1 => 1,
-            useful => thread::available_parallelism().map_or(1, usize::from).min(useful).min(THREADS_MAX),
-        };
-        let tasks = Mutex::new(tasks);
-        let work = || std::iter::from_fn(|| tasks.lock().pop()).try_for_each(|task| self.run(task));
-
-        thread::scope(|scope| {
-            // If a thread cannot be started, the others do its part.
-            let start = |_| thread::Builder::new().spawn_scoped(scope, work).ok();
-            let helpers = Vec::from_iter((1..threads).filter_map(start));
-            work()?;
-            helpers
-                .into_iter()
-                .try_for_each(|it| it.join().unwrap_or_else(|it| std::panic::resume_unwind(it)))
-        })
-    }
-
     fn run(&self, task: Task) -> io::Result<()> {
         let is_own_folder = task.folder.is_empty();
         match self.try_run(task) {

@@ -1,4 +1,4 @@
-//! Listings of many files, and what a round makes of them.
+//! Many files: their listing, what a round makes of them, and their restore.
 
 use super::*;
 
@@ -17,6 +17,32 @@ fn wide_and_deep_folders_are_listed_whole_and_in_order() {
     let lines = listed.map(|(path, stat)| format!("{} {}\n", path.escape_ascii(), stat.inode));
     let found = run_shell(source.path(), r"find . -printf '%P %i\n' | LC_ALL=C sort");
     assert_eq!(String::from_iter(lines), String::from_utf8(found).unwrap());
+}
+
+#[test]
+fn many_files_are_restored_by_several_threads_and_each_is_read_back() {
+    let ((source, volume), (target, filled), mut store) = (folder(), folder(), Store::default());
+    for number in 0..9_000 {
+        let path = source.path().join(format!("{}/{number}", number % 7));
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, noise(number, number as usize % 50)).unwrap();
+        if number % 100 == 0 {
+            fs::hard_link(&path, source.path().join(format!("link-{number}"))).unwrap();
+        }
+    }
+    let (point, _) = store.point(&volume, None);
+    store.fill(point, &filled, &Tree::default()).unwrap();
+    assert!(describe(target.path()) == describe(source.path()));
+
+    let (target, filled) = folder();
+    let (root, mut trees) = store.load(point).unwrap();
+    let filler = Filler::new(keys(), filled, &Tree::default(), trees.remove(0)).unwrap();
+    let pieces = filler.batches().concat();
+    let contents = Vec::from_iter(pieces.iter().map(|piece| store.read(&root, &piece.extent.chunk).unwrap()));
+    filler.write(&pieces, &contents).unwrap();
+    fs::write(target.path().join("4/8999"), [0; 49]).unwrap();
+    let error = filler.verify(&pieces).unwrap_err().to_string();
+    assert!(error.contains("4/8999"), "{error}");
 }
 
 /// Each change writes a file of this size, or else removes it.
