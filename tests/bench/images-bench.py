@@ -137,7 +137,9 @@ def times_of_a_line(options: Options, mib: int) -> list[list[float]]:
             require("warning" not in printed, printed)
 
         def with_docker() -> None:
-            hosts.run("env", "DOCKER_BUILDKIT=1", "docker", "--host", hosts.engines[laptop - 1], "build", "-t", "shop", context)
+            # Debian's client needs no plugin for BuildKit.
+            build = ["/usr/bin/docker", "--host", hosts.engines[laptop - 1], "build", "-t", "shop", str(context)]
+            hosts.run("env", "DOCKER_BUILDKIT=1", *build)
             hosts.docker(laptop, "rm", "--force", "web")
             hosts.docker(laptop, "run", "--detach", "--name", "web", "--network", "none", "shop")
 

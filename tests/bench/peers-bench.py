@@ -9,6 +9,7 @@ import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
 from fleet import until
 from hosts import Hosts, require, running_hosts, seconds
@@ -39,6 +40,15 @@ POLL_S = 0.01
 REQUESTS_AT_ONCE = 128
 MANY_FILES, FOLDER_FILES = 200_000, 1_000
 PAUSE_ROUNDS = 7
+
+
+class Shape(NamedTuple):
+    files: int
+    total_bytes: int
+
+
+LARGE_FILES = {"1 GiB in 1,000 files": Shape(1000, 1 << 30), "1 GiB in one file": Shape(1, 1 << 30)}
+SMALL_FILES = {"200,000 files of 1 KiB": Shape(MANY_FILES, MANY_FILES << 10)}
 
 
 def write_site(hosts: Hosts, ports: str, version: int, more: str = "") -> Path:
@@ -135,27 +145,48 @@ def start_with_files(hosts: Hosts, name: str, count: int, total_bytes: int) -> P
     return folder
 
 
-def first_points(hosts: Hosts, name: str, count: int) -> list[float]:
-    """The seconds of both programs for new random data in so many files."""
-    folder = start_with_files(hosts, name, count, 1 << 30)
-    restic = ["env", "RESTIC_PASSWORD=bench", "restic", "--no-cache", "--repo", str(hosts.folder / name)]
+def backup_and_restore(hosts: Hosts, name: str, shape: Shape) -> dict[str, list[float]]:
+    """The seconds of both programs, for new random data."""
+    folder = start_with_files(hosts, name, shape.files, shape.total_bytes)
+    scratch = hosts.folder / name
+    restic = ["env", "RESTIC_PASSWORD=bench", "restic", "--no-cache", "--repo", str(scratch / "repository")]
+    ours = [hosts.longshore, "--data-dir", str(hosts.folder / "1"), "point"]
     hosts.run(*restic, "init")
-    os.sync()
-    ours = seconds(lambda: hosts.command("point", "create", name))
-    os.sync()
-    theirs = seconds(lambda: hosts.run(*restic, "backup", folder))
-    shutil.rmtree(hosts.folder / name)
-    return [ours, theirs]
+    commands = {
+        "first backup": ([*ours, "create", name], [*restic, "backup", str(folder)]),
+        "restore": (
+            [*ours, "restore", name, "--as", f"{name}-copy", "--on", "p2"],
+            [*restic, "restore", "latest", "--target", str(scratch / "restored")],
+        ),
+    }
+
+    times = dict[str, list[float]]()
+    for what, both in commands.items():
+        times[what] = []
+        for command in both:
+            os.sync()
+            times[what].append(seconds(functools.partial(hosts.run, *command)))
+    shutil.rmtree(scratch)
+    return times
+
+
+def compare_with_restic(options: PartOptions, shapes: dict[str, Shape]) -> None:
+    met = []
+    for name, shape in shapes.items():
+        with running_hosts(options.longshore) as hosts:
+            rounds = [backup_and_restore(hosts, f"db{number}", shape) for number in range(options.scaled(3))]
+        met += [record(f"{what} of {name}", "restic", "s", [it[what] for it in rounds], 0.9) for what in rounds[0]]
+    require(all(met), "a target is missed")
 
 
 def point(options: PartOptions) -> None:
-    """the first recovery point of 1 GiB on two holders, beside restic to one folder"""
-    met = []
-    for name, count in {"1,000 files": 1000, "one file": 1}.items():
-        with running_hosts(options.longshore) as hosts:
-            rounds = [first_points(hosts, f"db{number}", count) for number in range(options.scaled(3))]
-        met.append(record(f"first backup of 1 GiB, {name}", "restic", "s", rounds, 1))
-    require(all(met), "a target is missed")
+    """the first backup of 1 GiB on two other hosts and its restore on one of them, beside restic with one folder"""
+    compare_with_restic(options, LARGE_FILES)
+
+
+def files(options: PartOptions) -> None:
+    """the same with 200,000 small files"""
+    compare_with_restic(options, SMALL_FILES)
 
 
 def unchanged(options: PartOptions) -> None:
@@ -182,4 +213,4 @@ def unchanged(options: PartOptions) -> None:
 
 
 if __name__ == "__main__":
-    run_parts(argparse.ArgumentParser(description=__doc__), PartOptions(), [deploy, connection, point, unchanged])
+    run_parts(argparse.ArgumentParser(description=__doc__), PartOptions(), [deploy, connection, point, files, unchanged])

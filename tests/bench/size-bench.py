@@ -4,17 +4,20 @@ import argparse
 import json
 import os
 import re
+import socket
 import statistics
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
+from http import HTTPStatus
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import cast
 
-from hosts import Hosts, require, running_hosts, seconds
+from hosts import Hosts, require, running_hosts, seconds, terminate
 from parts import PartOptions, report, run_parts
 
 
@@ -37,6 +40,8 @@ TENFOLD = Size(nodes=30, engines=10, groups=32, projects=500, containers=300, mo
 DYING_HOST = 2
 # More would starve the nodes of processors, until they take each other for dead.
 DEPLOYS_AT_ONCE = 2 * (os.cpu_count() or 1)
+# The longest wait for a silent host, with `failover: auto`.
+FAILOVER_WAIT_S = 6
 TAGS = 250
 IDLE_S = 30
 WAIT_MAX_S = 600
@@ -193,6 +198,34 @@ def failover_s(hosts: Hosts, size: Size) -> float:
     return took
 
 
+def post(engine: Path, path: str, body: object) -> None:
+    """Without the `docker` command, whose start would count as the engine's time."""
+    with closing(HTTPConnection("localhost")) as connection:
+        connection.sock = socket.socket(socket.AF_UNIX)
+        connection.sock.connect(str(engine))
+        connection.request("POST", path, body and json.dumps(body), {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        require(response.status < HTTPStatus.MULTIPLE_CHOICES, f"{path}: {response.read()!r}")
+
+
+def engines_alone_s(hosts: Hosts, size: Size) -> float:
+    """Stops the fleet. Then the engines that are left create and start as many networks and containers as a failover does."""
+    survivors = [number for number in hosts.nodes if number != DYING_HOST]
+    terminate([hosts.nodes[number].pid for number in survivors], "a node")
+    terminate([proxy for number in survivors for proxy in hosts.proxies(number)], "a proxy")
+
+    def start(number: int) -> None:
+        engine = hosts.host_folder(host_of(size, size.moved + number)) / "docker.sock"
+        name = f"alone{number}"
+        post(engine, "/networks/create", {"Name": name, "IPAM": {"Config": [{"Subnet": f"192.168.{number}.0/24"}]}})
+        container = {"Image": f"{hosts.registry}/longshore/small:1", "Cmd": ["httpd", "-f"], "HostConfig": {"NetworkMode": name}}
+        post(engine, f"/containers/create?name={name}", container)
+        post(engine, f"/containers/{name}/start", None)
+
+    with ThreadPoolExecutor(size.moved) as pool:
+        return seconds(lambda: list(pool.map(start, range(size.moved))))
+
+
 def measure(hosts: Hosts, size: Size) -> dict[str, float]:
     figures = at_rest(hosts) | views(hosts)
     updates = [seconds(partial(deploy, hosts, size, size.moved, version)) for version in (1, 2, 3)]
@@ -202,14 +235,20 @@ def measure(hosts: Hosts, size: Size) -> dict[str, float]:
     return figures | {"failover, s": failover_s(hosts, size)}
 
 
+@contextmanager
+def filled_fleet(options: PartOptions, size: Size) -> Iterator[Hosts]:
+    report(str(size))
+    engines = options.kinds(size.engines, "modern") + ["none"] * (size.nodes - size.engines)
+    os.environ["LONGSHORE_RING_GROUPS"] = str(size.groups)
+    with running_hosts(options.longshore, size.nodes, kind=GrowingHosts, engines=engines) as hosts:
+        fill(cast(GrowingHosts, hosts), size)
+        yield hosts
+
+
 def compare(options: PartOptions, *sizes: Size) -> None:
     figures = []
     for size in sizes:
-        report(str(size))
-        engines = options.kinds(size.engines, "modern") + ["none"] * (size.nodes - size.engines)
-        os.environ["LONGSHORE_RING_GROUPS"] = str(size.groups)
-        with running_hosts(options.longshore, size.nodes, kind=GrowingHosts, engines=engines) as hosts:
-            fill(cast(GrowingHosts, hosts), size)
+        with filled_fleet(options, size) as hosts:
             figures.append(measure(hosts, size))
     usual, large = figures
     for name in usual:
@@ -229,5 +268,18 @@ def projects(options: PartOptions) -> None:
     compare(options, usual, replace(usual, projects=options.scaled(TENFOLD.projects)))
 
 
+def failover(options: PartOptions) -> None:
+    """a host with 50 projects dies among 30 nodes, beside the time in which the engines alone start 50 containers"""
+    # Each engine needs a project, to have the image.
+    count = max(options.scaled(TENFOLD.projects), TENFOLD.moved + TENFOLD.engines)
+    size = replace(TENFOLD, projects=count, containers=min(count, TENFOLD.containers), keys=0)
+    with filled_fleet(options, size) as hosts:
+        time.sleep(IDLE_S / 2)
+        ours = failover_s(hosts, size)
+        theirs = engines_alone_s(hosts, size)
+    report(f"the projects answer after {ours:.1f} s; the engines alone need {theirs:.1f} s")
+    require(ours <= 1.5 * theirs + FAILOVER_WAIT_S, "the target is 1.5 times, plus the wait")
+
+
 if __name__ == "__main__":
-    run_parts(argparse.ArgumentParser(description=__doc__), PartOptions(), [fleet, projects])
+    run_parts(argparse.ArgumentParser(description=__doc__), PartOptions(), [fleet, projects, failover])
