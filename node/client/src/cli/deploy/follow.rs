@@ -16,6 +16,9 @@ use longshore_api::client::ClientError;
 use longshore_api::types::*;
 
 const POLL: Duration = Duration::from_millis(200);
+/// An update of one service ends within about a second, of which [`POLL`] would be a large part.
+const EARLY_POLL: Duration = Duration::from_millis(50);
+const EARLY_FOR: Duration = Duration::from_secs(2);
 /// How long the node may fail to answer: long enough for its restart.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How long a deploy may wait for a host before the command ends.
@@ -33,7 +36,7 @@ pub(super) async fn look_again(
     name: &str,
     what: &str,
 ) -> Result<Option<ProjectView>, CliError> {
-    ask_again(cli, name, what, async |cli| find(&cli.client, name).await).await
+    ask_again(cli, name, what, POLL, async |cli| find(&cli.client, name).await).await
 }
 
 /// Like [`look_again`], for the project's deploys, jobs and runs.
@@ -42,15 +45,16 @@ pub(super) async fn activity_again(
     name: &str,
     what: &str,
 ) -> Result<ActivityView, CliError> {
-    ask_again(cli, name, what, async |cli| cli.client.project_activity(name).await).await
+    ask_again(cli, name, what, POLL, async |cli| cli.client.project_activity(name).await).await
 }
 
-/// Asks the node after a short pause, and again while it restarts or elects a leader. Ends at
+/// Asks the node after `pause`, and again while it restarts or elects a leader. Ends at
 /// Ctrl-C.
 async fn ask_again<T>(
     cli: &mut CliContext<'_>,
     name: &str,
     what: &str,
+    pause: Duration,
     ask: impl AsyncFn(&CliContext<'_>) -> Result<T, ClientError>,
 ) -> Result<T, CliError> {
     let begun = Instant::now();
@@ -59,10 +63,12 @@ async fn ask_again<T>(
     // `ask` borrows all of `cli`, so the interrupt is taken out of it for that time.
     let mut interrupt = std::mem::replace(&mut cli.interrupt, Box::pin(std::future::pending()));
     let look = async {
+        Runtime::sleep(pause).await;
         loop {
-            Runtime::sleep(POLL).await;
             match ask(cli).await {
-                Err(error) if error.is_transient() && begun.elapsed() < SILENCE_MAX => {}
+                Err(error) if error.is_transient() && begun.elapsed() < SILENCE_MAX => {
+                    Runtime::sleep(POLL).await
+                }
                 found => return found.map_err(|error| CliError::from(error).hint(&goes_on)),
             }
         }
@@ -85,8 +91,12 @@ pub(super) async fn until_ended(
     let mut progress = Progress::default();
     let mut last_unblocked = Instant::now();
     let mut extra_looks = 0;
+    let early_until = Instant::now() + EARLY_FOR;
     loop {
-        let view = look_again(cli, &begun.project, "deploy").await?;
+        let name = &begun.project;
+        let is_early = Instant::now() < early_until && extra_looks == 0;
+        let pause = if is_early { EARLY_POLL } else { POLL };
+        let view = ask_again(cli, name, "deploy", pause, async |cli| find(&cli.client, name).await).await?;
         let Some(view) = view.filter(|view| view.revision == begun.revision) else {
             let message = format!("a later command has replaced deploy {}", begun.revision);
             return Err(CliError::new(Exit::Failed, message).hint(format!("longshore ls {}", begun.project)));
