@@ -1,5 +1,8 @@
 """An image is pulled, built or pushed once, and runs on each kind of engine."""
 
+import re
+from datetime import datetime, timedelta
+
 from checks import eventually, same, says
 from image_hosts import at_once, service
 from layers import MIB, data_layer, shell_layer, version_layer
@@ -47,6 +50,18 @@ def check_registry_sends_each_layer_once_and_hosts_get_only_new_ones(hosts):
             says(hosts.docker(number, "inspect", "--format", "{{.RootFS.Layers}}", image.name), image.layers[-1].diff_id)
     assert image.size <= hosts.served("moving").total() <= 1.05 * image.size, hosts.served("moving")
     assert max(received.values()) < 2 * MIB, received
+
+
+def check_new_project_starts_before_its_large_image_is_exported(hosts):
+    image = hosts.publish("starter:1", "1", shell_layer(hosts.files), data_layer(hosts.files, 33))
+    hosts.up("starter", {"web": service(image=image.name)}, f"--on p{CONTAINERD}")
+    assert hosts.copies("starter") >= 2, "the deploy has ended with one copy"
+
+    log = (hosts.folder / f"{CONTAINERD}.log").read_text()
+    [(stored, export_ms)] = re.findall(r"^(\S+) .* stored an image image=\S*/starter\S* .* ms=(\d+)", log, re.MULTILINE)
+    export_began = datetime.fromisoformat(stored) - timedelta(milliseconds=int(export_ms))
+    started = hosts.ask_engine(CONTAINERD, "/containers/starter-web/json")["State"]["StartedAt"]
+    assert datetime.fromisoformat(started) < export_began, (started, export_began)
 
 
 def check_export_without_blobs_makes_another_host_the_source(hosts):

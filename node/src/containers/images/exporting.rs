@@ -11,6 +11,7 @@ use longshore_storage::BlobDigest;
 use super::archive::{self, ArchiveError, ImageConfig};
 use super::calls::Exported;
 use super::claims::Activity;
+use super::providing::Wanted;
 use super::transfer::{Readers, Supply};
 use super::{Layers, LayersError, no_progress};
 use crate::docker::{EngineError, ImageStep, PullProgress};
@@ -66,11 +67,25 @@ impl Layers {
         }
     }
 
-    /// Ends the claim of `activity`. `name`: the image in the engine. Unless it `is_needed`, no
-    /// other node must copy it.
-    pub(super) fn export_later(self: &Arc<Self>, activity: Activity, name: ImageReference, is_needed: bool) {
+    /// Ends the claim of `activity`. `name`: the image in the engine. No other node must copy an
+    /// image that is the user's own.
+    pub(super) fn export_later(
+        self: &Arc<Self>,
+        activity: Activity,
+        wanted: &Wanted,
+        name: ImageReference,
+        image_bytes: u64,
+    ) {
         let this = Arc::clone(self);
+        let is_needed = wanted.is_managed;
+        let project = wanted.project.clone();
         let work = async move {
+            let step = ImageStep::Exporting(this.me());
+            activity.observe(no_progress())(PullProgress { step, ..PullProgress::default() });
+            if let Some(project) = project {
+                this.let_project_start(&project, image_bytes).await;
+            }
+
             let Err(error) = Box::pin(this.export(&activity, &name, is_needed)).await else { return };
             tracing::warn!(image = %activity.id.0, %error, "cannot store an image for other hosts");
             let pause = match error {
@@ -90,8 +105,6 @@ impl Layers {
         name: &ImageReference,
         is_needed: bool,
     ) -> Result<(), LayersError> {
-        let step = ImageStep::Exporting(self.me());
-        activity.observe(no_progress())(PullProgress { step, ..PullProgress::default() });
         let (_turn, began) = (self.exports.acquire().await, Instant::now());
         let (key, mut known) = (&activity.id.0, self.known_layers(activity.id.0.image()).await);
         let (listing, mut blobs) = loop {

@@ -7,6 +7,7 @@
 //! | [`claims`] | the same | lets one host pull or build for all |
 //! | [`waiting`] | the others | follows that host, and fetches the layers that it has finished |
 //! | [`exporting`] | the source | stores the engine's image as blobs, and puts them on record |
+//! | [`first_start`] | the same | lets a new project start before that |
 //! | [`pushing`] | the node of a client | the same for uploaded layers |
 //! | [`transfer`] | every node | fetches blobs, and loads them into the engine |
 //! | [`saving`] | the home of a recovery point | puts blobs into the point, and takes them back |
@@ -23,6 +24,7 @@ mod archive;
 mod calls;
 mod claims;
 mod exporting;
+mod first_start;
 mod holding;
 mod planner;
 mod providing;

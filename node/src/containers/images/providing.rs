@@ -10,6 +10,7 @@ use longshore_core::detector::PeerState;
 use longshore_core::{Instant, NodeId, Runtime};
 use longshore_model::image::ImageReference;
 use longshore_model::layers::{Content, ImageChange, ImageKey, ImageOrigin, ImageSource, Platform, Variant};
+use longshore_model::operations::SessionId;
 
 use super::claims::{Activity, Claim};
 use super::transfer::Readers;
@@ -48,6 +49,8 @@ pub(super) struct Wanted {
     pub(super) replaces: bool,
     /// It is for a project or a kept run. Other images are the user's, and are never removed.
     pub(super) is_managed: bool,
+    /// The project that is about to start a container from it.
+    pub(super) project: Option<SessionId>,
 }
 
 impl Wanted {
@@ -63,6 +66,7 @@ impl Wanted {
             moves_tags: false,
             replaces: false,
             is_managed: true,
+            project: None,
         }
     }
 
@@ -138,7 +142,13 @@ impl Layers {
 
     /// Lets the fleet store an image that the engine has as `name`. Returns when the claim is on
     /// record, so that other hosts wait for the export.
-    pub(super) async fn offer(self: &Arc<Self>, wanted: &Wanted, id: &VariantId, name: ImageReference) {
+    pub(super) async fn offer(
+        self: &Arc<Self>,
+        wanted: &Wanted,
+        id: &VariantId,
+        name: ImageReference,
+        image_bytes: u64,
+    ) {
         let variant = self.variant(id);
         let is_claimed = variant.claim.is_some_and(|node| node != self.me() && self.responds(node));
         let has_failed = self.export_after.lock().get(id).is_some_and(|at| Instant::now() < *at);
@@ -146,7 +156,7 @@ impl Layers {
             return;
         }
         if let Claim::Granted(activity) = self.claim(id, wanted.source(self.me()), &variant).await {
-            self.export_later(activity, name, wanted.is_managed);
+            self.export_later(activity, wanted, name, image_bytes);
         }
     }
 
@@ -234,7 +244,7 @@ impl Search<'_> {
         if let Some((name, local)) = layers.present(wanted).await?.filter(|_| !wanted.replaces) {
             layers.set_tags(wanted, &name, false).await?;
             if self.waits && wanted.is_managed {
-                layers.offer(wanted, id, name).await;
+                layers.offer(wanted, id, name, local.size_bytes).await;
             }
             return Ok(Some(local));
         }
@@ -311,7 +321,12 @@ impl Search<'_> {
             (Some(activity), Ok(local)) => {
                 // The tag of a user's build can move before the export begins.
                 let id = local.id.parse().ok().filter(|_| wanted.key != ImageKey::of(&wanted.image));
-                layers.export_later(activity, id.unwrap_or_else(|| wanted.image.clone()), wanted.is_managed);
+                layers.export_later(
+                    activity,
+                    wanted,
+                    id.unwrap_or_else(|| wanted.image.clone()),
+                    local.size_bytes,
+                );
             }
             (Some(activity), Err(error)) => activity.fail(error.to_string()).await,
             (None, _) => {}

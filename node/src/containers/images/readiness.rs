@@ -118,8 +118,8 @@ impl Layers {
         let id = self.id_of(&wanted).await?;
         let make = match (is_here, self.live_copies(&self.variant(&id)) > 0, duty.kind) {
             (true, false, _) => {
-                if let Some((name, _)) = self.present(&wanted).await? {
-                    self.offer(&wanted, &id, name).await;
+                if let Some((name, local)) = self.present(&wanted).await? {
+                    self.offer(&wanted, &id, name, local.size_bytes).await;
                 }
                 return Ok(());
             }

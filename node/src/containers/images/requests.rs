@@ -6,7 +6,7 @@ use longshore_core::Runtime;
 use longshore_model::container::ContainerSpec;
 use longshore_model::image::ImageReference;
 use longshore_model::layers::{ImageChange, ImageKey, ImageOrigin, Platform};
-use longshore_model::operations::{BuildSpec, OperationId};
+use longshore_model::operations::{BuildSpec, OperationId, SessionId};
 use longshore_model::policy::{ImageAction, decide};
 use longshore_model::projects::{Cause, Phase};
 
@@ -34,19 +34,39 @@ pub(crate) struct Pull<'a> {
     pub(crate) is_managed: bool,
     /// If the registry fails, a tag stands for what it last did. For a container that has run.
     pub(crate) is_replacement: bool,
+    /// The container that needs it.
+    pub(crate) container: Option<&'a ContainerSpec>,
+}
+
+fn project_of(spec: &ContainerSpec) -> Option<SessionId> {
+    spec.service.as_ref()?.project.parse().ok()
 }
 
 impl<'a> Pull<'a> {
     /// For a container that the fleet keeps up.
     pub(crate) fn of(image: &'a ImageReference, spec: &'a ContainerSpec, sharing: Sharing) -> Self {
         let (platform, is_pinned) = (spec.more.option("platform"), spec.is_pinned() && *image == spec.image);
-        Self { image, platform, is_pinned, sharing, is_managed: true, is_replacement: false }
+        Self {
+            image,
+            platform,
+            is_pinned,
+            sharing,
+            is_managed: true,
+            is_replacement: false,
+            container: Some(spec),
+        }
     }
 
     fn wanted(&self, image: ImageReference) -> Wanted {
         let tag = image.without_digest().filter(|_| self.is_pinned || self.image.digest().is_none());
         let plain = Wanted::new(image, ImageOrigin::Pulled, self.platform.map(Platform::new));
-        Wanted { tags: Vec::from_iter(tag), sharing: self.sharing, is_managed: self.is_managed, ..plain }
+        Wanted {
+            tags: Vec::from_iter(tag),
+            sharing: self.sharing,
+            is_managed: self.is_managed,
+            project: self.container.and_then(project_of),
+            ..plain
+        }
     }
 }
 
@@ -99,8 +119,7 @@ impl Layers {
     /// For a service: outside a deploy, an application may be waiting for it.
     pub(crate) async fn sharing_for(&self, spec: &ContainerSpec) -> Sharing {
         until_raised(&self.parts.core).await;
-        let name = spec.service.as_ref().and_then(|setup| setup.project.parse().ok());
-        let Some(name) = name.filter(|_| self.is_shared()) else { return Sharing::Alone };
+        let Some(name) = project_of(spec).filter(|_| self.is_shared()) else { return Sharing::Alone };
         let info = Runtime::timeout(RECORD_TIMEOUT, Box::pin(self.parts.router.project(&name))).await;
         let Ok(Ok(Some(info))) = info else { return Sharing::Alone };
         let (project, is_unpinned) = (&info.project, spec.stored_image().1.is_none());
@@ -208,7 +227,7 @@ impl Layers {
             let _ = self.change(&wanted.key, ImageChange::Tagged(name.clone())).await;
         }
         if let Some((stable, _)) = self.present(&wanted).await? {
-            self.offer(&wanted, &self.id_of(&wanted).await?, stable).await;
+            self.offer(&wanted, &self.id_of(&wanted).await?, stable, local.size_bytes).await;
         }
         Ok(())
     }
@@ -266,12 +285,18 @@ impl Layers {
                     self.builder(build, image_owners::of_service(&self.parts.core, spec))(on_progress).await
                 })
             });
-            let wanted =
-                Wanted { sharing, platform: spec.platform(), moves_tags: !mounted.is_empty(), ..wanted };
+            let wanted = Wanted {
+                sharing,
+                platform: spec.platform(),
+                moves_tags: !mounted.is_empty(),
+                project: project_of(spec),
+                ..wanted
+            };
             self.provide(wanted, Some(make), on_progress).await?;
         } else if let (image, Some(ImageOrigin::Found)) = spec.stored_image() {
             let found = Wanted::new(image, ImageOrigin::Found, spec.platform());
-            let wanted = Wanted { sharing, tags: vec![spec.image.clone()], ..found };
+            let wanted =
+                Wanted { sharing, tags: vec![spec.image.clone()], project: project_of(spec), ..found };
             match self.provide(wanted, None, on_progress).await {
                 Ok(_) => {}
                 Err(EngineError::NoSuchImage { .. }) => {

@@ -281,8 +281,15 @@ async fn perform(
     let image = match work {
         Work::Pull(image) => {
             let (image, sharing) = (&image, layers.sharing_in(lease.key.operation, false).await);
-            let pull =
-                Pull { image, platform: None, is_pinned, sharing, is_managed: false, is_replacement: false };
+            let pull = Pull {
+                image,
+                platform: None,
+                is_pinned,
+                sharing,
+                is_managed: false,
+                is_replacement: false,
+                container: None,
+            };
             layers.pull(pull, &on_progress(&lease)).await?
         }
         Work::Push(image) => {
