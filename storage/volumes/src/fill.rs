@@ -174,6 +174,10 @@ impl Filler {
             if found.map_err(PointError::io("read", &entry.path))? != entry.details {
                 return differs(&entry.path, "attributes");
             }
+            // Several batches may read this file back, in any order. None may find it cached.
+            if has_several_pieces(entry) {
+                self.files.read(&entry.path, true).map_err(PointError::io("read", &entry.path))?;
+            }
             Ok(())
         })
     }
@@ -201,10 +205,10 @@ impl Filler {
 
     /// Opens the file of these pieces, and lets the disk begin to read them.
     fn open_on_disk(&self, of_file: &[Piece]) -> Result<Box<dyn FileReader>, PointError> {
-        let path = &self.tree.entries[of_file[0].entry].path;
-        let first = self.pieces.partition_point(|piece| piece.entry < of_file[0].entry);
-        // Dropping the cache again would discard what the kernel has read ahead.
-        let drops_cache = self.pieces[first] == of_file[0];
+        let entry = &self.tree.entries[of_file[0].entry];
+        let path = &entry.path;
+        // `finish` has dropped the cache of the others. Again would discard what is read ahead.
+        let drops_cache = !has_several_pieces(entry);
         let reader = self.files.read(path, drops_cache).map_err(PointError::io("read", path))?;
         for run in of_file.chunk_by(|a, b| a.extent.end() == b.extent.at) {
             reader.prefetch(range_of(run));
@@ -216,6 +220,10 @@ impl Filler {
 /// The bytes of a file that some pieces cover, which follow each other.
 fn range_of(run: &[Piece]) -> Range<u64> {
     run[0].extent.at..run[run.len() - 1].extent.end()
+}
+
+fn has_several_pieces(entry: &Entry) -> bool {
+    entry.extents.len() > 1
 }
 
 fn is_folder(entry: &Entry) -> bool {
