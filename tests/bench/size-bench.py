@@ -203,7 +203,7 @@ def post(engine: Path, path: str, body: object) -> None:
     with closing(HTTPConnection("localhost")) as connection:
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.connect(str(engine))
-        connection.request("POST", path, body and json.dumps(body), {"Content-Type": "application/json"})
+        connection.request("POST", path, json.dumps(body) if body else None, {"Content-Type": "application/json"})
         response = connection.getresponse()
         require(response.status < HTTPStatus.MULTIPLE_CHOICES, f"{path}: {response.read()!r}")
 
