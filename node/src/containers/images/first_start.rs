@@ -26,7 +26,8 @@ fn starts_alone(info: &ProjectInfo) -> bool {
 
 fn has_started(info: &ProjectInfo, service: &Service) -> bool {
     let is_past_its_start = |run: &Kept| run.copies.iter().all(|copy| copy.state != CopyState::Starting);
-    !service.has_replicas() || info.runs_of(&service.name).any(is_past_its_start)
+    let has_failed = info.project.unready.contains(&service.name);
+    !service.has_replicas() || has_failed || info.runs_of(&service.name).any(is_past_its_start)
 }
 
 impl Layers {
@@ -36,7 +37,8 @@ impl Layers {
             return;
         }
         let mut deadline = Instant::now() + WAIT_MAX;
-        while Instant::now() < deadline {
+        // If the start needs another host's export, that may be waiting for this one.
+        while Instant::now() < deadline && self.claim_waits.is_empty() {
             let read = Runtime::timeout(RECORD_TIMEOUT, Box::pin(self.parts.router.project(project))).await;
             let Some(info) = read.ok().and_then(Result::ok).flatten().filter(starts_alone) else { return };
             if info.project.services.iter().all(|service| has_started(&info, service)) {

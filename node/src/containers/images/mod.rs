@@ -50,6 +50,7 @@ use longshore_storage::{BlobLimits, Disk, MinFreeSpace};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 pub(crate) use self::calls::{Duty, DutyKind};
 pub(crate) use self::planner::ImageRisk;
@@ -120,6 +121,8 @@ pub(crate) struct Layers {
     staged: Mutex<BTreeMap<Sha256, (Layer, Instant)>>,
     /// Blobs of new images that this node is about to read.
     checks_to_come: Mutex<BTreeSet<Blob>>,
+    /// Counts this host's waits for the claims of others.
+    claim_waits: TaskTracker,
     duties: readiness::Duties,
     brought: pruning::Ledger,
     /// By image and by blob.
@@ -152,6 +155,7 @@ impl Layers {
             copy_after: Mutex::default(),
             staged: Mutex::default(),
             checks_to_come: Mutex::default(),
+            claim_waits: TaskTracker::new(),
             duties: Default::default(),
             brought: Default::default(),
             turns: Turns::default(),

@@ -42,6 +42,7 @@ impl Layers {
         claimant: NodeId,
         on_progress: &OnProgress,
     ) -> Option<Readers> {
+        let _counted = self.claim_waits.token();
         let wait = Wait { layers: self, id, claimant, on_progress, exports: Notify::new() };
         Some(Box::pin(try_join(wait.follow(), wait.fetch().map(Ok))).await.ok()?.1)
     }
