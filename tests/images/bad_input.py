@@ -116,8 +116,11 @@ def check_next_node_serves_a_damaged_or_missing_blob_and_the_copy_is_repaired(ho
 def check_damaged_layer_below_a_new_one_is_repaired_soon(hosts):
     image, copies = stored(hosts, "below")
     damage(copies[1])
-    hosts.type(f"pull --on p1 {hosts.publish('below:2', '2', *image.layers).name}")
+    # A project with data and no backup has no standby, which would read the layer too.
+    successor = hosts.publish("below:2", "2", *image.layers)
+    hosts.up("below", {"web": service(image=successor.name, volumes=["data:/data"])}, "--on p1")
     eventually(lambda: copies[1].exists() and copies[1].read_bytes() == copies[2].read_bytes())
+    hosts.type("down below")
 
 
 def check_layer_without_a_good_copy_is_named_and_a_push_restores_it(hosts):
