@@ -136,7 +136,9 @@ def connection(options: PartOptions) -> None:
 def start_with_files(hosts: Hosts, name: str, count: int, total_bytes: int) -> Path:
     """Runs a container on the first host, whose volume has random data in so many files. Returns the volume's folder."""
     placed = ["--name", name, "--session", name, "--on", "p1", "-v", f"{name}:/data", "--restart-on-failure"]
-    hosts.command("op", "run", *placed, f"{hosts.registry}/longshore/small:1", "sleep", "3600")
+    # Without a health check, a restore would watch the new container for 10 s.
+    checked = ["--health-cmd", "true", "--health-interval", "500ms"]
+    hosts.command("op", "run", *placed, *checked, f"{hosts.registry}/longshore/small:1", "sleep", "3600")
     volume = hosts.show("session", "inspect", name)["volumes"][name]
     folder = Path(hosts.docker(1, "volume", "inspect", "--format", "{{.Mountpoint}}", volume).strip())
     for number in range(count):
