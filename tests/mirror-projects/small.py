@@ -15,7 +15,7 @@ from pathlib import Path
 from example_cuts import DefaultHosts, Examples
 
 from faults import CGROUPS, CPU_PERIOD_US, HAS_CGROUP_V2, top_group
-from hosts import SCRIPTS
+from hosts import SCRIPTS, arguments_of
 from layers import MIB
 
 HOSTS = 3
@@ -69,15 +69,15 @@ class SmallHosts(DefaultHosts):
         return [line for line in self.run("dmesg").stdout.splitlines() if f"oom_memcg=/{self.folder.name}-" in line]
 
     def longshore_mib(self, number):
-        """All its processes together. The pages of the program count once."""
-        own, program = 0, 0
+        """By the command of each process. The pages of the program count once."""
+        used = Counter()
         for process in self.daemons(number):
-            with contextlib.suppress(OSError, KeyError):
+            with contextlib.suppress(OSError, KeyError, IndexError):
                 if os.path.samefile(f"/proc/{process}/exe", self.longshore):
                     kib = dict(re.findall(r"Rss(\w+):\s*(\d+)", Path(f"/proc/{process}/status").read_text()))
-                    own += int(kib["Anon"]) + int(kib["Shmem"])
-                    program = max(program, int(kib["File"]))
-        return (own + program) // 1024
+                    used[arguments_of(process)[1]] += (int(kib["Anon"]) + int(kib["Shmem"])) // 1024
+                    used["the program"] = max(used["the program"], int(kib["File"]) // 1024)
+        return used
 
     def daemons(self, number):
         """Without a command, since it is asked several times a second."""
@@ -89,12 +89,12 @@ KIND = SmallHosts
 
 @contextlib.contextmanager
 def sampled_peaks(hosts):
-    peaks, stop = Counter(), threading.Event()
+    peaks, stop = {number: Counter() for number in hosts.numbers}, threading.Event()
 
     def sample():
         while not stop.wait(SAMPLE_EVERY_S):
             for number in hosts.numbers:
-                peaks[number] = max(peaks[number], hosts.longshore_mib(number))
+                peaks[number] = max(peaks[number], hosts.longshore_mib(number), key=Counter.total)
 
     threading.Thread(target=sample, daemon=True).start()
     try:
@@ -117,5 +117,6 @@ def check_nothing_is_killed_in_deploys_backups_and_failovers(hosts):
 
     examples.conclude(f"{hosts.cuts} cuts on hosts of {HOST_MIB} MiB")
     assert not hosts.kills(), hosts.kills()
-    assert 0 < min(peaks.values()) <= max(peaks.values()) < LONGSHORE_MIB_MAX, peaks
-    return f"{dict(examples.counts)}; most MiB of Longshore on each host: {list(peaks.values())}"
+    shown = "; ".join(f"p{number}: {peak.total()} MiB, {dict(peak)}" for number, peak in peaks.items())
+    assert all(0 < peak.total() < LONGSHORE_MIB_MAX for peak in peaks.values()), shown
+    return f"{dict(examples.counts)}; the most memory of Longshore: {shown}"
