@@ -43,6 +43,11 @@ pub trait StateMachine: Send + Sync + Sized + 'static {
     fn apply(&mut self, at: ApplyContext, command: Self::Command) -> Self::Reply;
     /// Encodes the whole state at this format level. The bytes include a version.
     fn snapshot(&self, level: FormatLevel) -> Vec<u8>;
+    /// A copy that is only good for [`Self::snapshot`], and far quicker to make. Commands are then
+    /// applied while the copy is encoded. `None`: they wait.
+    fn copy_for_snapshot(&self) -> Option<Self> {
+        None
+    }
     /// Decodes a snapshot of any format level. Fails if the version is unknown or the bytes are
     /// damaged.
     fn restore(bytes: &[u8]) -> Result<Self, String>;

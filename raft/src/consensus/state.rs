@@ -8,7 +8,7 @@
 //! - If a snapshot cannot be written because the disk is full, the replica continues and tries
 //!   again later. Until then only the log grows.
 //! - Snapshots are encoded and decoded on another thread. The group's entries wait meanwhile,
-//!   and so do reads that need them. The rest of the node goes on.
+//!   unless the machine makes a copy for the encoding. The rest of the node goes on.
 //! - An entry that this version cannot decode in full stops the replica before that entry. A later
 //!   version continues there.
 //!
@@ -45,7 +45,7 @@ use super::types::{
     CommandId, Entry, LogId, Op, OpReply, Payload, Snapshot, SnapshotMeta, StoredMembership, Types,
 };
 use super::wire;
-use image::{FrozenState, Image};
+use image::{Captured, FrozenState, Image};
 pub(crate) use restart::{edit_image, machine_in};
 
 /// Pause after a snapshot that could not be written.
@@ -57,6 +57,8 @@ pub(crate) trait Machine: Send + Sync + 'static {
     /// Applies a command from [`Machine::decode`] and returns the encoded reply.
     fn apply(&mut self, at: ApplyContext, command: Box<dyn Any + Send>) -> Vec<u8>;
     fn snapshot(&self, level: FormatLevel) -> Vec<u8>;
+    /// See [`StateMachine::copy_for_snapshot`].
+    fn copy_for_snapshot(&self) -> Option<Arc<dyn Machine>>;
     fn restore(&self, bytes: &[u8]) -> Result<Box<dyn Machine>, String>;
     /// See [`StateMachine::restarted`].
     fn restarted(&mut self, index: u64);
@@ -109,6 +111,9 @@ impl<M: StateMachine> Machine for TypedMachine<M> {
     }
     fn snapshot(&self, level: FormatLevel) -> Vec<u8> {
         self.machine.snapshot(level)
+    }
+    fn copy_for_snapshot(&self) -> Option<Arc<dyn Machine>> {
+        Some(Arc::new(TypedMachine { machine: self.machine.copy_for_snapshot()?, answer: self.answer }))
     }
     fn restore(&self, bytes: &[u8]) -> Result<Box<dyn Machine>, String> {
         Ok(Box::new(TypedMachine { machine: M::restore(bytes)?, answer: self.answer }))
@@ -445,7 +450,7 @@ impl RaftStateMachine<Types> for State {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { state: self.clone(), encoded: self.while_frozen(FrozenState::encode).await }
+        Builder { state: self.clone(), captured: Some(self.while_frozen(FrozenState::capture).await) }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> Result<(), io::Error> {
@@ -488,7 +493,8 @@ impl RaftStateMachine<Types> for State {
 /// A snapshot in memory that is to be made durable.
 pub(crate) struct Builder {
     state: State,
-    encoded: Result<(SnapshotMeta, Bytes), io::Error>,
+    /// `None` once it is used.
+    captured: Option<Result<Captured, io::Error>>,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -497,7 +503,10 @@ impl RaftSnapshotBuilder<Types> for Builder {
     /// Returns the previous snapshot if this one cannot be written. An error would stop the
     /// replica, although it lost nothing.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let (meta, data) = self.encoded.as_ref().map_err(invalid)?;
+        let (meta, data) = &match self.captured.take().ok_or_else(|| invalid("it was built twice"))?? {
+            Captured::Encoded(meta, data) => (meta, data),
+            Captured::Copied(copy) => Runtime::blocking(move || copy.encode()).await?,
+        };
         let snapshot = Snapshot { meta: meta.clone(), snapshot: data.clone() };
         longshore_mutant::mutant!("purge-past-the-snapshot" => {
             let (state, late) = (self.state.clone(), snapshot.clone());

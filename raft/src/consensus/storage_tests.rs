@@ -363,10 +363,12 @@ proptest! {
 }
 
 /// Its snapshot ends when the test lets it.
+#[derive(Clone)]
 struct Slow {
     sum: u64,
     began: Arc<tokio::sync::Notify>,
-    may_end: parking_lot::Mutex<std::sync::mpsc::Receiver<()>>,
+    may_end: Arc<parking_lot::Mutex<std::sync::mpsc::Receiver<()>>>,
+    makes_copies: bool,
 }
 
 impl StateMachine for Slow {
@@ -380,30 +382,60 @@ impl StateMachine for Slow {
         self.may_end.lock().recv_timeout(Duration::from_secs(60)).expect("the test's thread runs");
         codec::encode(&self.sum)
     }
+    fn copy_for_snapshot(&self) -> Option<Self> {
+        self.makes_copies.then(|| self.clone())
+    }
     fn restore(_: &[u8]) -> Result<Self, String> {
         Err("it is read as a `Sum`".to_owned())
     }
 }
 
+/// A state that has applied one entry, with the two signals of its [`Slow`] machine.
+async fn slow_state(makes_copies: bool) -> (State, Arc<tokio::sync::Notify>, std::sync::mpsc::Sender<()>) {
+    let (began, (end, may_end)) = (Arc::new(tokio::sync::Notify::new()), std::sync::mpsc::channel());
+    let slow = Slow { sum: 0, began: began.clone(), may_end: Arc::new(may_end.into()), makes_copies };
+    let (snapshots, formats) = (Arc::new(MemorySnapshots::default()), Formats::new(FormatLevel::LATEST));
+    let mut state = State::new(
+        Box::new(TypedMachine::without_queries(slow)),
+        Arc::default(),
+        snapshots,
+        STREAM,
+        &formats,
+    );
+    apply(&mut state, add_five(1)).await;
+    (state, began, end)
+}
+
+fn add_five(index: u64) -> Vec<Entry> {
+    vec![entry(index, 100, vec![Op::Command { id: None, body: codec::encode(&5u64).into() }])]
+}
+
+#[tokio::test]
+async fn entries_are_applied_while_a_copy_of_the_machine_is_encoded() {
+    let (mut state, began, end) = slow_state(true).await;
+    let mut builder = state.get_snapshot_builder().await;
+    let mut building = Box::pin(builder.build_snapshot());
+    assert!(building.as_mut().now_or_never().is_none());
+    began.notified().await;
+    apply(&mut state, add_five(2)).await;
+    assert_eq!(state.next_index(), 3);
+
+    end.send(()).unwrap();
+    let snapshot = building.await.unwrap();
+    assert_eq!(snapshot.meta.last_log_id, Some(log_id(1)));
+    assert_eq!(super::state::machine_in(&snapshot.snapshot), Ok(Sum(5)));
+}
+
 #[tokio::test]
 async fn only_entries_wait_for_a_snapshot_even_if_it_is_given_up() {
     for is_given_up in [false, true] {
-        let (began, (end, may_end)) = (Arc::new(tokio::sync::Notify::new()), std::sync::mpsc::channel());
-        let machine =
-            TypedMachine::without_queries(Slow { sum: 0, began: began.clone(), may_end: may_end.into() });
-        let (snapshots, formats) = (Arc::new(MemorySnapshots::default()), Formats::new(FormatLevel::LATEST));
-        let mut state = State::new(Box::new(machine), Arc::default(), snapshots, STREAM, &formats);
-        let add = |index| {
-            vec![entry(index, 100, vec![Op::Command { id: None, body: codec::encode(&5u64).into() }])]
-        };
-        apply(&mut state, add(1)).await;
-
+        let (state, began, end) = slow_state(false).await;
         let (mut saver, mut writer) = (state.clone(), state.clone());
         let mut taking = Box::pin(saver.get_snapshot_builder());
         assert!(taking.as_mut().now_or_never().is_none());
         began.notified().await;
         let taking = (!is_given_up).then_some(taking);
-        let mut applying = Box::pin(apply(&mut writer, add(2)));
+        let mut applying = Box::pin(apply(&mut writer, add_five(2)));
         assert!(applying.as_mut().now_or_never().is_none());
         assert!(!state.applied.is_locked(), "readers and heartbeats do not wait");
 

@@ -30,6 +30,18 @@ enum Record<N, K, V> {
 type Read = Record<String, Vec<u8>, Blob>;
 
 impl Keys {
+    /// Shares the entries, and lacks the index of expiries, which no snapshot has.
+    pub(crate) fn copy_for_snapshot(&self) -> Self {
+        let Self { range, shards, expiries: _, bytes, histories } = self;
+        Self {
+            range: *range,
+            shards: shards.clone(),
+            expiries: Default::default(),
+            bytes: *bytes,
+            histories: histories.clone(),
+        }
+    }
+
     pub(crate) fn write(&self, out: &mut BlockWriter) {
         type Written<'a> = Record<&'a str, &'a [u8], &'a [u8]>;
         for (partition, shard) in self.range.iter().zip(&self.shards) {

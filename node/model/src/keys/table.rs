@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
-use longshore_core::Blob;
 use longshore_core::machine::LogTime;
 use longshore_core::ring::{PartitionId, PartitionRange, partition_of};
+use longshore_core::{Blob, CowBox};
 
 use super::command::{Condition, Expiring, KeyCommand, KeyReply, Lifetime};
 use super::eviction::{Heat, Share};
@@ -27,8 +27,8 @@ pub(super) type ExpiryKey = (LogTime, PartitionId, u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keys {
     pub(super) range: PartitionRange,
-    /// One for each partition of `range`, in order.
-    pub(super) shards: Vec<Shard>,
+    /// One for each partition of `range`, in order. A write during a snapshot copies only its own.
+    pub(super) shards: Vec<CowBox<Shard>>,
     pub(super) expiries: BTreeMap<ExpiryKey, KeyLocation>,
     pub(super) bytes: u64,
     pub(super) histories: Histories,
@@ -76,14 +76,14 @@ pub struct KeyStats {
 
 impl Keys {
     pub fn new(range: PartitionRange) -> Self {
-        let shards = range.iter().map(|_| Shard::default()).collect();
+        let shards = range.iter().map(|_| CowBox::default()).collect();
         Self { range, shards, expiries: BTreeMap::new(), bytes: 0, histories: Histories::default() }
     }
 
     /// The keys of these partitions. `None`: this group does not hold all of them.
     pub(crate) fn part(&self, range: PartitionRange) -> Option<Self> {
         let shard = |partition| Some(self.shards[self.range.index_of(partition)?].clone());
-        let shards: Vec<Shard> = range.iter().map(shard).collect::<Option<_>>()?;
+        let shards: Vec<CowBox<Shard>> = range.iter().map(shard).collect::<Option<_>>()?;
         let expiries = self.expiries.iter().filter(|((_, partition, _), _)| range.contains(*partition));
         Some(Self {
             range,
@@ -306,7 +306,7 @@ impl Keys {
 
     /// O(partitions).
     pub fn stats(&self) -> KeyStats {
-        let of = |(partition, s): (PartitionId, &Shard)| PartitionStats {
+        let of = |(partition, s): (PartitionId, &CowBox<Shard>)| PartitionStats {
             partition,
             keys: s.keys,
             bytes: s.bytes,
@@ -333,7 +333,7 @@ impl Keys {
 
     /// Changes a shard, and counts the write and the difference in bytes.
     fn change<T>(&mut self, shard: usize, change: impl FnOnce(&mut Shard) -> T) -> T {
-        let shard = &mut self.shards[shard];
+        let shard = &mut *self.shards[shard];
         let before = shard.bytes;
         let result = change(shard);
         shard.writes += 1;

@@ -426,6 +426,21 @@ impl StateMachine for PartitionState {
         self.audit.restarted();
     }
 
+    fn copy_for_snapshot(&self) -> Option<Self> {
+        Some(Self {
+            keys: self.keys.copy_for_snapshot(),
+            operations: self.operations.clone(),
+            survivors: self.survivors.clone(),
+            audit: self.audit.clone(),
+            limits: self.limits.clone(),
+            sessions: self.sessions.clone(),
+            projects: self.projects.clone(),
+            wholes: self.wholes.clone(),
+            last_work: self.last_work.clone(),
+            ..*self
+        })
+    }
+
     fn snapshot(&self, level: FormatLevel) -> Vec<u8> {
         let mut blocks = BlockWriter::new(&level.version_after(STATE_VERSION).to_le_bytes());
         blocks.record(&SnapshotHeader {

@@ -160,6 +160,20 @@ fn sample() -> PartitionState {
 }
 
 #[test]
+fn copy_for_a_snapshot_has_the_whole_state_and_no_later_write() {
+    let mut log = Log { machine: sample(), ..Log::new() };
+    log.at.time = log.machine.time;
+    let before = log.machine.snapshot(FormatLevel::LATEST);
+    let copy = log.machine.copy_for_snapshot().unwrap();
+
+    for number in 0..20 {
+        log.apply(1, request(7, set(&key(number), b"later", Lifetime::Forever)));
+    }
+    assert_ne!(log.machine.keys.stats().writes, copy.keys.stats().writes);
+    assert_eq!(copy.snapshot(FormatLevel::LATEST), before);
+}
+
+#[test]
 fn snapshot_restores_the_state_and_newer_versions_are_refused() {
     let machine = sample();
     let mut bytes = machine.snapshot(FormatLevel::LATEST);

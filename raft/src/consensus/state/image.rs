@@ -27,6 +27,12 @@ pub(super) struct FrozenState {
     clients: ClientSessions,
 }
 
+/// A state at one log position, which no longer shares the group's machine.
+pub(super) enum Captured {
+    Encoded(SnapshotMeta, Bytes),
+    Copied(FrozenState),
+}
+
 impl FrozenState {
     pub(super) fn of(applied: &Applied) -> Self {
         Self {
@@ -36,6 +42,15 @@ impl FrozenState {
             time: applied.time,
             clients: applied.clients.clone(),
         }
+    }
+
+    /// Does the least that lets the group's machine change again.
+    pub(super) fn capture(self) -> Captured {
+        if let Some(machine) = self.machine.copy_for_snapshot() {
+            return Captured::Copied(Self { machine, ..self });
+        }
+        let (meta, data) = self.encode();
+        Captured::Encoded(meta, data)
     }
 
     pub(super) fn encode(self) -> (SnapshotMeta, Bytes) {
