@@ -163,7 +163,7 @@ impl Source {
 
     /// The list of files of each of the root's volumes.
     pub(super) async fn trees(&self) -> Result<Vec<Tree>, Failure> {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(self.root.trees.iter().map(|chunk| chunk.len as usize).sum());
         for chunks in self.root.trees.chunks(TREE_CHUNKS) {
             for chunk in self.read(chunks.to_vec()).await? {
                 bytes.extend(chunk);

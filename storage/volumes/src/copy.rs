@@ -36,7 +36,7 @@ pub fn is_of_the_disk(name: &[u8]) -> bool {
 }
 
 fn data_of(files: &dyn VolumeFiles) -> io::Result<Vec<Listed>> {
-    let mut listed = files.list_nested()?;
+    let mut listed = files.list_where(&|_| true)?;
     listed.retain(|file| !is_of_the_disk(file.path.split(|byte| *byte == b'/').next().unwrap_or_default()));
     Ok(listed)
 }

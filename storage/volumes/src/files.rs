@@ -58,6 +58,9 @@ pub struct Listed {
     pub nested: Option<u64>,
 }
 
+/// Chooses files of a listing.
+pub type FileFilter<'a> = &'a (dyn Fn(&Listed) -> bool + Sync);
+
 /// What takes further calls to find out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Details {
@@ -91,9 +94,11 @@ pub trait VolumeFiles: Send + Sync + Debug {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.list()?.len() <= 1)
     }
-    /// As [`Self::list`], with the file system of each file.
-    fn list_nested(&self) -> io::Result<Vec<Listed>> {
-        Ok(self.list()?.into_iter().map(|(path, stat)| Listed { path, stat, nested: None }).collect())
+    /// As [`Self::list`], with the file system of each file, and only the files that are wanted.
+    /// Those are asked for in any order, and perhaps on several threads.
+    fn list_where(&self, is_wanted: FileFilter<'_>) -> io::Result<Vec<Listed>> {
+        let all = self.list()?.into_iter().map(|(path, stat)| Listed { path, stat, nested: None });
+        Ok(all.filter(is_wanted).collect())
     }
     /// Makes the writes to the nested file system of this file durable.
     fn sync_nested(&self, _path: &[u8], _kind: Kind) -> io::Result<()> {

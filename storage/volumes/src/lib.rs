@@ -34,7 +34,7 @@ use std::io;
 
 pub use chunk::Chunk;
 pub use copy::{ASIDE_PREFIX, Summary, copy_volume, is_of_the_disk, written_after};
-pub use files::{Details, FileReader, FileWriter, Kind, Listed, Stat, VolumeFiles};
+pub use files::{Details, FileFilter, FileReader, FileWriter, Kind, Listed, Stat, VolumeFiles};
 pub use fill::{Filler, Piece};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryVolume;

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bincode::de::Decoder;
+use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
 use crate::PointError;
 use crate::chunk::Chunk;
-use crate::files::{Details, Stat};
+use crate::files::{Details, Kind, Stat};
 
 /// Most bytes of the encoded trees of one point, which are held in memory. That is enough for about
 /// 300 GiB in large files, or five million small ones.
@@ -68,10 +70,28 @@ impl Entry {
 }
 
 /// The files of a volume, sorted by path. So a folder comes before what is in it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode)]
 pub struct Tree {
     pub entries: Vec<Entry>,
 }
+
+/// As that of a `Vec`, but with spare room. Room that is never used takes no memory, whereas the
+/// first new file would make a full list take twice its size.
+impl<Context> Decode<Context> for Tree {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let len = usize::decode(decoder)?;
+        // This checks the length against the decoder's limit.
+        decoder.claim_container_read::<Entry>(len)?;
+        let mut entries = Vec::with_capacity(len + len / 4);
+        for _ in 0..len {
+            decoder.unclaim_bytes_read(size_of::<Entry>());
+            entries.push(Entry::decode(decoder)?);
+        }
+        Ok(Self { entries })
+    }
+}
+
+bincode::impl_borrow_decode!(Tree);
 
 impl Tree {
     pub fn find(&self, path: &[u8]) -> Option<&Entry> {
@@ -82,13 +102,28 @@ impl Tree {
         self.entries.binary_search_by(|entry| entry.path[..].cmp(path)).ok()
     }
 
+    /// As [`Self::position`], and quicker if the path is at `guess`.
+    pub(crate) fn position_near(&self, path: &[u8], guess: usize) -> Option<usize> {
+        let is_right = self.entries.get(guess).is_some_and(|entry| entry.path == path);
+        if is_right { Some(guess) } else { self.position(path) }
+    }
+
     /// Adds entries that are sorted, and whose paths the tree lacks.
     pub(crate) fn insert(&mut self, entries: Vec<Entry>) {
         if self.entries.is_empty() {
             self.entries = entries;
-        } else if !entries.is_empty() {
-            self.entries.extend(entries);
-            self.entries.sort_by(|a, b| a.path.cmp(&b.path));
+            return;
+        }
+        // A sort would need memory for half of all entries. This fills a gap from its end.
+        let mut gap = self.entries.len()..self.entries.len() + entries.len();
+        self.entries.resize(gap.end, Entry::new(Vec::new(), Stat::private(Kind::File)));
+        for entry in entries.into_iter().rev() {
+            let position = self.entries[..gap.start].partition_point(|old| old.path < entry.path);
+            for later in (position..gap.start).rev() {
+                self.entries.swap(later, later + gap.len());
+            }
+            gap = position..position + gap.len() - 1;
+            self.entries[gap.end] = entry;
         }
     }
 

@@ -551,7 +551,7 @@ impl<'a> Capture<'a> {
         let mut shortest = Duration::MAX;
         for _ in 0..LISTINGS_TIMED_MAX {
             let began = Instant::now();
-            self.reading.scan(AHEAD, |scanner| scanner.count_files()).await?;
+            self.reading.scan(AHEAD, |scanner| scanner.count_changes()).await?;
             shortest = shortest.min(began.elapsed());
             if shortest < self.pause_max() / 2 {
                 break;

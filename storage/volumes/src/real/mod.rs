@@ -18,7 +18,9 @@ use std::sync::LazyLock;
 use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, SeekFrom, Timespec, Uid};
 use rustix::io::Errno;
 
-use crate::files::{Details, FileReader, FileWriter, Kind, Listed, Stat, VolumeFiles, is_of_the_host};
+use crate::files::{
+    Details, FileFilter, FileReader, FileWriter, Kind, Listed, Stat, VolumeFiles, is_of_the_host,
+};
 
 const NS_PER_S: i128 = 1_000_000_000;
 /// The kernel's limit for the value of an attribute, and for the list of their names.
@@ -189,7 +191,7 @@ impl VolumeFiles for RealVolume {
     }
 
     fn list(&self) -> io::Result<Vec<(Vec<u8>, Stat)>> {
-        Ok(self.list_nested()?.into_iter().map(|file| (file.path, file.stat)).collect())
+        Ok(self.list_where(&|_| true)?.into_iter().map(|file| (file.path, file.stat)).collect())
     }
 
     fn sync_nested(&self, path: &[u8], kind: Kind) -> io::Result<()> {
@@ -200,8 +202,8 @@ impl VolumeFiles for RealVolume {
         }
     }
 
-    fn list_nested(&self) -> io::Result<Vec<Listed>> {
-        walk::list(self)
+    fn list_where(&self, is_wanted: FileFilter<'_>) -> io::Result<Vec<Listed>> {
+        walk::list(self, is_wanted)
     }
 
     fn is_empty(&self) -> io::Result<bool> {

@@ -8,7 +8,7 @@ use rustix::fs::{self, AtFlags, RawDir};
 use rustix::io::Errno;
 
 use super::{RealVolume, error_of, stat_of};
-use crate::files::{Kind, Listed, VolumeFiles};
+use crate::files::{FileFilter, Kind, Listed, VolumeFiles};
 use crate::threads::{TASK_FILES, run_all};
 use crate::tree::joined;
 
@@ -30,6 +30,7 @@ impl Task {
 
 struct Walk<'a> {
     volume: &'a RealVolume,
+    is_wanted: FileFilter<'a>,
     /// That of the volume's own folder.
     device: fs::Dev,
     /// The result of each task, sorted.
@@ -38,13 +39,13 @@ struct Walk<'a> {
     further_tasks: Mutex<Vec<Task>>,
 }
 
-/// As [`VolumeFiles::list_nested`].
-pub(super) fn list(volume: &RealVolume) -> io::Result<Vec<Listed>> {
+/// As [`VolumeFiles::list_where`].
+pub(super) fn list(volume: &RealVolume, is_wanted: FileFilter<'_>) -> io::Result<Vec<Listed>> {
     let top = fs::fstat(&volume.top)?;
     let own_folder =
         Listed { path: Vec::new(), stat: stat_of(&top).ok_or(ErrorKind::NotFound)?, nested: None };
-    let batches = Mutex::new(vec![vec![own_folder]]);
-    let mut walk = Walk { volume, device: top.st_dev, batches, further_tasks: Mutex::default() };
+    let batches = Mutex::new(vec![Vec::from_iter(Some(own_folder).filter(is_wanted))]);
+    let mut walk = Walk { volume, is_wanted, device: top.st_dev, batches, further_tasks: Mutex::default() };
 
     let mut tasks = vec![Task::for_all_in(Vec::new())];
     while !tasks.is_empty() {
@@ -61,8 +62,6 @@ fn merged(mut batches: Vec<Vec<Listed>>) -> Vec<Listed> {
     all.extend(batches.into_iter().flatten());
 
     all.sort_by(|a, b| a.path.cmp(&b.path));
-    // A folder that changes while it is read can show a name twice.
-    all.dedup_by(|a, b| a.path == b.path);
     all
 }
 
@@ -86,7 +85,7 @@ impl Walk<'_> {
         }
 
         let name_start = joined(&folder, b"").len();
-        let mut batch = Vec::with_capacity(paths.len());
+        let mut batch = Vec::new();
         for path in paths {
             let found = match fs::statat(&opened, &path[name_start..], AtFlags::SYMLINK_NOFOLLOW) {
                 Err(Errno::NOENT) => continue,
@@ -96,7 +95,8 @@ impl Walk<'_> {
             if stat.kind == Kind::Folder {
                 further_tasks.push(Task::for_all_in(path.clone()));
             }
-            batch.push(Listed { path, stat, nested: Some(found.st_dev).filter(|it| *it != self.device) });
+            let file = Listed { path, stat, nested: Some(found.st_dev).filter(|it| *it != self.device) };
+            batch.extend(Some(file).filter(self.is_wanted));
         }
 
         self.batches.lock().push(batch);
@@ -121,5 +121,7 @@ fn paths_in(opened: &OwnedFd, folder: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         }
     }
     paths.sort_unstable();
+    // A folder that changes while it is read can show a name twice.
+    paths.dedup();
     Ok(paths)
 }

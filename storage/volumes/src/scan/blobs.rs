@@ -12,7 +12,9 @@ impl Scanner {
     /// point lacks it or has it in packs that should go.
     pub fn keep_blob(&mut self, name: &str) -> bool {
         let former = self.former_blobs.find(name.as_bytes());
-        if let Some(blob) = former.filter(|it| it.stat.kind == Kind::File && !self.has_sparse_pack(it)) {
+        if let Some(blob) =
+            former.filter(|it| it.stat.kind == Kind::File && !self.rereads().has_sparse_pack(it))
+        {
             self.blobs.entry(name.to_owned()).or_insert_with(|| blob.extents.clone());
         }
         self.blobs.contains_key(name)

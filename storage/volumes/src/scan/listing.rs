@@ -1,9 +1,14 @@
 //! Lists the volumes, and decides which files a round has to read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use parking_lot::Mutex;
 
 use super::{Pending, Round, SETTLED_AFTER, Scanner, Volume};
 use crate::files::{Kind, Listed, VolumeFiles};
@@ -18,12 +23,39 @@ struct Compared {
     must_be_read: bool,
 }
 
+/// A listing of a volume, without the files whose entries in the tree stay as they are.
+struct Changes {
+    files: Vec<Listed>,
+    /// For each entry of the tree.
+    stays: Vec<bool>,
+    /// The first file of each nested file system.
+    nested: BTreeMap<u64, Listed>,
+}
+
 impl Volume {
-    /// What is on disk, without what tars replace.
-    fn list(&self) -> Result<Vec<Listed>, PointError> {
-        let mut listed = self.files.list_nested().map_err(PointError::io("list", b""))?;
-        listed.retain(|file| !self.is_replaced(&file.path));
-        Ok(listed)
+    /// The wanted files on disk, without what tars replace.
+    fn list_where(&self, is_wanted: impl Fn(&Listed) -> bool + Sync) -> Result<Vec<Listed>, PointError> {
+        let listed = self.files.list_where(&|file| !self.is_replaced(&file.path) && is_wanted(file));
+        listed.map_err(PointError::io("list", b""))
+    }
+
+    /// Adds up a number for each file, without the memory of a listing.
+    fn sum(&self, number_of: impl Fn(&Listed) -> u64 + Sync) -> Result<u64, PointError> {
+        let sum = AtomicU64::new(0);
+        self.list_where(|file| {
+            sum.fetch_add(number_of(file), Relaxed);
+            false
+        })?;
+        Ok(sum.into_inner())
+    }
+
+    /// The size of a file, and from `large_bytes` on without its holes.
+    fn bytes_of(&self, path: &[u8], size: u64, large_bytes: u64) -> u64 {
+        if size < large_bytes {
+            return size;
+        }
+        // The round reports a file that cannot be read.
+        without_holes(&*self.files, path, size).unwrap_or(size)
     }
 }
 
@@ -42,11 +74,11 @@ impl Scanner {
                 let before = volume.files.sync().map_err(PointError::io("sync", b""))?;
                 volume.settled_before = before - SETTLED_AFTER.as_nanos() as i128;
             }
-            let listed = volume.list()?;
+            let changes = self.list_changes(&self.volumes[at])?;
             if self.round == Round::Running {
-                sync_nested(&*volume.files, &listed)?;
+                sync_nested(&*self.volumes[at].files, changes.nested.values())?;
             }
-            self.replace_tree(at, listed);
+            self.replace_tree(at, changes);
         }
         Ok(self.unread().map(|file| self.entry(file).stat.size).sum())
     }
@@ -62,12 +94,12 @@ impl Scanner {
     }
 
     /// Replaces the tree of a volume by one with the listed files, and notes what has to be read.
-    fn replace_tree(&mut self, volume: usize, mut listed: Vec<Listed>) {
-        let mut stays = self.drop_unchanged(&self.volumes[volume], &mut listed).into_iter();
+    fn replace_tree(&mut self, volume: usize, changes: Changes) {
+        let mut stays = changes.stays.into_iter();
         let entries = &mut self.volumes[volume].tree.entries;
         let mut before = Vec::from_iter(entries.extract_if(.., |_| stays.next() != Some(true)));
 
-        let (mut changed, compared) = self.compare(&Vec::from_iter(&before), listed);
+        let (mut changed, compared) = self.compare(&Vec::from_iter(&before), changes.files);
         let tree = &mut self.volumes[volume].tree;
         for (count, (entry, compared)) in changed.iter_mut().zip(compared).enumerate() {
             if let Some(former) = compared.former.map(|at| &mut before[at]) {
@@ -84,25 +116,34 @@ impl Scanner {
         tree.insert(changed);
     }
 
-    /// Removes the files from `listed` whose entries in the tree stay as they are. Returns for each
-    /// entry whether it does. Most files are of this kind, so it makes only one pass over both.
-    fn drop_unchanged(&self, volume: &Volume, listed: &mut Vec<Listed>) -> Vec<bool> {
-        let entries = &volume.tree.entries;
-        let (mut stays, mut at) = (vec![false; entries.len()], 0);
-        listed.retain(|Listed { path, stat, .. }| {
-            at += entries[at..].iter().take_while(|entry| entry.path < *path).count();
-            let Some(old) = entries.get(at).filter(|entry| entry.path == *path) else { return true };
-            // Which name of a file has its content depends on its other names.
-            stays[at] = !stat.is_linked && old.is_settled && old.stat == *stat && !self.must_read_again(old);
-            !stays[at]
-        });
-        listed.shrink_to_fit();
-        stays
-    }
+    /// Most files are unchanged, so each is compared as it is found, and then takes no memory.
+    fn list_changes(&self, volume: &Volume) -> Result<Changes, PointError> {
+        let (tree, rereads) = (&volume.tree, self.rereads());
+        let stays = Vec::from_iter(tree.entries.iter().map(|_| AtomicBool::new(false)));
+        let nested = Mutex::new(BTreeMap::<u64, Listed>::new());
+        thread_local! {
+            /// A thread finds the files of a folder in their order.
+            static NEXT: Cell<usize> = const { Cell::new(0) };
+        }
 
-    /// For a file that is settled, and has not changed.
-    fn must_read_again(&self, entry: &Entry) -> bool {
-        self.is_mapped(&entry.stat) || self.has_sparse_pack(entry)
+        let files = volume.list_where(|file| {
+            if let Some(device) = file.nested {
+                let mut nested = nested.lock();
+                if nested.get(&device).is_none_or(|first| file.path < first.path) {
+                    nested.insert(device, file.clone());
+                }
+            }
+            let Some(at) = tree.position_near(&file.path, NEXT.get()) else { return true };
+            NEXT.set(at + 1);
+            let old = &tree.entries[at];
+            // Which name of a file has its content depends on its other names.
+            let is_same =
+                !file.stat.is_linked && old.is_settled && old.stat == file.stat && !rereads.has(old);
+            stays[at].store(is_same, Relaxed);
+            !is_same
+        })?;
+        let stays = stays.into_iter().map(AtomicBool::into_inner).collect();
+        Ok(Changes { files, stays, nested: nested.into_inner() })
     }
 
     /// Returns an entry without details and extents for each listed file, and how it relates to
@@ -126,7 +167,7 @@ impl Scanner {
             let former = former.filter(|at| !mem::replace(&mut is_taken[*at], true));
             let settled = former.map(|at| before[at]).filter(|old| old.is_settled && old.stat == stat);
             entry.is_settled = settled.is_some();
-            (entry, Compared { former, must_be_read: settled.is_none_or(|old| self.must_read_again(old)) })
+            (entry, Compared { former, must_be_read: settled.is_none_or(|old| self.rereads().has(old)) })
         };
         listed.into_iter().map(compare).unzip()
     }
@@ -139,14 +180,13 @@ impl Scanner {
     pub fn pending_bytes(&self) -> Result<Pending, PointError> {
         let mut pending = Pending::default();
         for volume in &self.volumes {
-            let mut listed = volume.list()?;
-            let stays = self.drop_unchanged(volume, &mut listed);
+            let Changes { files, stays, .. } = self.list_changes(volume)?;
             let entries = volume.tree.entries.iter().zip(stays);
             let before = Vec::from_iter(entries.filter_map(|(entry, stays)| (!stays).then_some(entry)));
 
-            let (changed, compared) = self.compare(&before, listed);
+            let (changed, compared) = self.compare(&before, files);
             for (entry, _) in changed.iter().zip(compared).filter(|(_, it)| it.must_be_read) {
-                let bytes = self.bytes_of(volume, &entry.path, entry.stat.size);
+                let bytes = volume.bytes_of(&entry.path, entry.stat.size, self.limits.large_bytes);
                 pending.bytes += bytes;
                 if bytes > pending.largest.as_ref().map_or(0, |(_, _, most)| *most) {
                     pending.largest = Some((volume.name.clone(), shown(&entry.path), bytes));
@@ -156,12 +196,12 @@ impl Scanner {
         Ok(pending)
     }
 
-    /// Lists the volumes, as each round does first, and returns the number of their files.
+    /// Finds the changed files, as each round does first, and returns their number.
     ///
     /// # Errors
     /// If a volume cannot be listed.
-    pub fn count_files(&self) -> Result<usize, PointError> {
-        self.volumes.iter().map(|volume| Ok(volume.list()?.len())).sum()
+    pub fn count_changes(&self) -> Result<usize, PointError> {
+        self.volumes.iter().map(|volume| Ok(self.list_changes(volume)?.files.len())).sum()
     }
 
     /// About how many bytes a point of the volumes would have. Reads no file.
@@ -169,20 +209,10 @@ impl Scanner {
     /// # Errors
     /// If a volume cannot be listed.
     pub fn total_bytes(&self) -> Result<u64, PointError> {
-        let mut total = 0;
-        for volume in &self.volumes {
-            let files = volume.list()?.into_iter().filter(|file| file.stat.kind == Kind::File);
-            total += files.map(|file| self.bytes_of(volume, &file.path, file.stat.size)).sum::<u64>();
-        }
-        Ok(total)
-    }
-
-    fn bytes_of(&self, volume: &Volume, path: &[u8], size: u64) -> u64 {
-        if size < self.limits.large_bytes {
-            return size;
-        }
-        // The round reports a file that cannot be read.
-        without_holes(&*volume.files, path, size).unwrap_or(size)
+        let large_bytes = self.limits.large_bytes;
+        let of_volume =
+            |volume: &Volume| volume.sum(|file| volume.bytes_of(&file.path, file.stat.size, large_bytes));
+        self.volumes.iter().map(of_volume).sum()
     }
 
     /// Whether any volume has a regular file on disk that no tar replaces.
@@ -191,7 +221,7 @@ impl Scanner {
     /// If a volume cannot be listed.
     pub fn has_files_outside_tars(&self) -> Result<bool, PointError> {
         for volume in &self.volumes {
-            if volume.list()?.iter().any(|file| file.stat.kind == Kind::File) {
+            if volume.sum(|file| u64::from(file.stat.kind == Kind::File))? > 0 {
                 return Ok(true);
             }
         }
@@ -221,9 +251,11 @@ fn unique_inodes(entries: &[&Entry]) -> BTreeMap<u64, Option<usize>> {
 }
 
 /// Files are only settled by a sync of their own file system.
-fn sync_nested(files: &dyn VolumeFiles, listed: &[Listed]) -> Result<(), PointError> {
-    let mut synced = BTreeSet::new();
-    for file in listed.iter().filter(|file| file.nested.is_some_and(|device| synced.insert(device))) {
+fn sync_nested<'a>(
+    files: &dyn VolumeFiles,
+    one_of_each: impl Iterator<Item = &'a Listed>,
+) -> Result<(), PointError> {
+    for file in one_of_each {
         match files.sync_nested(&file.path, file.stat.kind) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             done => done.map_err(PointError::io("sync", &file.path))?,

@@ -81,6 +81,26 @@ impl Volume {
     }
 }
 
+/// The files that a round reads although they are settled, and have not changed.
+struct Rereads<'a> {
+    round: &'a Round,
+    sparse_packs: &'a BTreeSet<u32>,
+}
+
+impl Rereads<'_> {
+    fn has(&self, entry: &Entry) -> bool {
+        self.is_mapped(&entry.stat) || self.has_sparse_pack(entry)
+    }
+
+    fn is_mapped(&self, stat: &Stat) -> bool {
+        matches!(self.round, Round::AtRest { mapped } if mapped.contains(&stat.inode))
+    }
+
+    fn has_sparse_pack(&self, entry: &Entry) -> bool {
+        entry.extents.iter().any(|extent| self.sparse_packs.contains(&extent.chunk.pack))
+    }
+}
+
 /// A file of which some ranges are not read yet.
 struct OpenFile {
     source: Arc<Source>,
@@ -191,12 +211,8 @@ impl Scanner {
         self.open.keys().chain(&self.small).chain(&self.large).copied()
     }
 
-    fn is_mapped(&self, stat: &Stat) -> bool {
-        matches!(&self.round, Round::AtRest { mapped } if mapped.contains(&stat.inode))
-    }
-
-    fn has_sparse_pack(&self, entry: &Entry) -> bool {
-        entry.extents.iter().any(|extent| self.sparse_packs.contains(&extent.chunk.pack))
+    fn rereads(&self) -> Rereads<'_> {
+        Rereads { round: &self.round, sparse_packs: &self.sparse_packs }
     }
 
     /// How many of the bytes that [`Self::begin`] announced the round has passed.
@@ -235,7 +251,9 @@ impl Scanner {
 
 fn sparse_packs(root: &Root, trees: &[Tree]) -> BTreeSet<u32> {
     let chunks = trees.iter().flat_map(Tree::chunks).chain(&root.trees);
-    let distinct: BTreeSet<_> = chunks.map(|chunk| (chunk.pack, chunk.offset, chunk.stored)).collect();
+    let mut distinct = Vec::from_iter(chunks.map(|chunk| (chunk.pack, chunk.offset, chunk.stored)));
+    distinct.sort_unstable();
+    distinct.dedup();
     let mut needed: BTreeMap<u32, u32> = BTreeMap::new();
     for (pack, _, stored) in distinct {
         *needed.entry(pack).or_default() += stored;

@@ -168,7 +168,7 @@ impl Scanner {
         // The original of a clone was compared when it was cloned.
         let outcome = if open.is_clone { Ok(()) } else { open.source.reader.check_unchanged(&stat) };
         let is_old = stat.ctime_ns < self.volumes[file.volume].settled_before;
-        let is_settled = is_old && outcome.is_ok() && !open.has_changed && !self.is_mapped(&stat);
+        let is_settled = is_old && outcome.is_ok() && !open.has_changed && !self.rereads().is_mapped(&stat);
         let entry = self.entry_mut(file);
         entry.is_settled = is_settled;
         entry.extents.reserve_exact(open.done.values().map(Vec::len).sum());

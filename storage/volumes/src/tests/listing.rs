@@ -45,6 +45,25 @@ fn many_files_are_restored_by_several_threads_and_each_is_read_back() {
     assert!(error.contains("4/8999"), "{error}");
 }
 
+#[test]
+fn long_list_of_files_is_cut_as_if_it_were_encoded_at_once() {
+    let ((source, volume, _), mut store) = (memory(), Store::default());
+    for number in 0..12_000 {
+        source.put(&blake3::hash(&noise(number, 8)).to_hex(), vec![1]);
+    }
+    let (point, _) = store.point(&volume, None);
+    let (root, trees) = store.load(point).unwrap();
+
+    let encoded = crate::tree::encode(&trees);
+    assert!(encoded.len() > crate::cutter::WINDOW_BYTES);
+    let mut rest = &encoded[..];
+    for chunk in &root.trees {
+        assert_eq!(chunk.len as usize, crate::pack::cut(rest));
+        rest = &rest[chunk.len as usize..];
+    }
+    assert!(rest.is_empty());
+}
+
 /// Each change writes a file of this size, or else removes it.
 fn changes() -> impl Strategy<Value = Vec<(u8, Option<usize>)>> {
     prop::collection::vec((0..30u8, prop::option::of(1..300usize)), 0..20)

@@ -210,7 +210,7 @@ impl Folder {
     }
 
     fn check_no_disk_inside(&self, present: &dyn VolumeFiles) -> Result<(), CliError> {
-        let listed = present.list_nested().map_err(|error| self.failed(error))?;
+        let listed = present.list_where(&|_| true).map_err(|error| self.failed(error))?;
         let mounted = listed.iter().find(|file| file.nested.is_some() && file.stat.kind == Kind::Folder);
         let Some(mounted) = mounted else { return Ok(()) };
 
