@@ -17,6 +17,8 @@ use super::failure::{Failure, blocking};
 
 /// Chunks of trees that are read at a time: about 4 MiB.
 const TREE_CHUNKS: usize = 256;
+/// Most memory for trees that is reserved on a root's word alone.
+const TREE_BYTES_AHEAD_MAX: usize = 256 << 20;
 
 /// A point whose root has been read.
 pub(super) struct Source {
@@ -163,7 +165,8 @@ impl Source {
 
     /// The list of files of each of the root's volumes.
     pub(super) async fn trees(&self) -> Result<Vec<Tree>, Failure> {
-        let mut bytes = Vec::with_capacity(self.root.trees.iter().map(|chunk| chunk.len as usize).sum());
+        let announced: usize = self.root.trees.iter().map(|chunk| chunk.len as usize).sum();
+        let mut bytes = Vec::with_capacity(announced.min(TREE_BYTES_AHEAD_MAX));
         for chunks in self.root.trees.chunks(TREE_CHUNKS) {
             for chunk in self.read(chunks.to_vec()).await? {
                 bytes.extend(chunk);

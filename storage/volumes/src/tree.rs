@@ -14,6 +14,7 @@ use crate::files::{Details, Kind, Stat};
 /// Most bytes of the encoded trees of one point, which are held in memory. That is enough for about
 /// 300 GiB in large files, or five million small ones.
 pub(crate) const TREES_BYTES_MAX: usize = 1 << 30;
+const SPARE_ENTRIES_MAX: usize = 100_000;
 
 /// A chunk of a file, and its position there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -82,7 +83,7 @@ impl<Context> Decode<Context> for Tree {
         let len = usize::decode(decoder)?;
         // This checks the length against the decoder's limit.
         decoder.claim_container_read::<Entry>(len)?;
-        let mut entries = Vec::with_capacity(len + len / 4);
+        let mut entries = Vec::with_capacity(len + SPARE_ENTRIES_MAX.min(len / 4));
         for _ in 0..len {
             decoder.unclaim_bytes_read(size_of::<Entry>());
             entries.push(Entry::decode(decoder)?);
