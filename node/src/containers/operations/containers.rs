@@ -235,12 +235,18 @@ impl RunAttempt<'_> {
     }
 
     async fn create(&self, new: &NewContainer) -> Result<String, EngineError> {
-        let pulls = new.spec.more.option("pull").unwrap_or("missing");
-        match self.engine.create(new).await {
+        match self.create_if_name_is_free(new).await {
             Err(EngineError::NameTaken { name }) => {
                 self.make_room(name).await?;
-                self.engine.create(new).await
+                self.create_if_name_is_free(new).await
             }
+            made => made,
+        }
+    }
+
+    async fn create_if_name_is_free(&self, new: &NewContainer) -> Result<String, EngineError> {
+        let pulls = new.spec.more.option("pull").unwrap_or("missing");
+        match self.engine.create(new).await {
             Err(EngineError::ImageNotFound { .. }) if pulls == "missing" => {
                 self.pull(&new.spec).await?;
                 self.engine.create(new).await
@@ -277,10 +283,12 @@ impl RunAttempt<'_> {
         self.own_volumes(&new.spec).await;
         let handed = self.hosting.hand_volumes(new, setup).await?;
         self.hosting.limit_log(&mut new.spec);
-        let mut id = match self.create(new).await {
+        // `handed` holds the volumes' turn, for which the removal of another container would wait.
+        let made =
+            if handed.is_some() { self.create_if_name_is_free(new).await } else { self.create(new).await };
+        let mut id = match made {
             // A container may have been created or renamed since.
             Err(EngineError::NameTaken { .. }) => {
-                // The removal of that container needs the volumes' turn.
                 drop(handed);
                 Runtime::sleep(RETRY_PAUSE).await;
                 new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
