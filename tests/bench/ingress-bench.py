@@ -23,7 +23,7 @@ from https_load import NAME, answered, deploy, processor_s, proxy_of
 PROJECTS, NAMES_EACH, IDLE_CONNECTIONS = 10, 100, 10_000
 PORTS = {"nginx": 8441, "haproxy": 8442, "caddy": 8443, "traefik": 8444, "longshore": 443, "through a peer": 443}
 # The share of nginx's rate that Longshore should reach, with each client.
-TARGETS = {"wrk": 0.75, "h2load": 0.6}
+TARGETS = {"wrk": 0.9, "h2load": 0.6}
 
 
 def start_others(hosts: Hosts, traefik: str) -> dict[str, list[int]]:
