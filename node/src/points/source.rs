@@ -17,7 +17,7 @@ use super::failure::{Failure, blocking};
 
 /// Chunks of trees that are read at a time: about 4 MiB.
 const TREE_CHUNKS: usize = 256;
-/// Most memory for trees that is reserved on a root's word alone.
+/// Most memory that is reserved before the trees are read. A damaged root can announce any size.
 const TREE_BYTES_AHEAD_MAX: usize = 256 << 20;
 
 /// A point whose root has been read.

@@ -392,9 +392,11 @@ impl StateMachine for Slow {
 
 /// A state that has applied one entry, with the two signals of its [`Slow`] machine.
 async fn slow_state(makes_copies: bool) -> (State, Arc<tokio::sync::Notify>, std::sync::mpsc::Sender<()>) {
-    let (began, (end, may_end)) = (Arc::new(tokio::sync::Notify::new()), std::sync::mpsc::channel());
+    let began = Arc::new(tokio::sync::Notify::new());
+    let (end, may_end) = std::sync::mpsc::channel();
     let slow = Slow { sum: 0, began: began.clone(), may_end: Arc::new(may_end.into()), makes_copies };
-    let (snapshots, formats) = (Arc::new(MemorySnapshots::default()), Formats::new(FormatLevel::LATEST));
+    let snapshots = Arc::new(MemorySnapshots::default());
+    let formats = Formats::new(FormatLevel::LATEST);
     let mut state = State::new(
         Box::new(TypedMachine::without_queries(slow)),
         Arc::default(),

@@ -94,6 +94,11 @@ impl StreamedFile {
         Self { former, added: Known::new(), uncut: Vec::new(), extents: Vec::new() }
     }
 
+    /// A file without a former content, whose `known` chunks are stored already.
+    pub(crate) fn with_known_chunks(known: Known) -> Self {
+        Self { added: known, ..Self::new(FormerContent::new(Vec::new(), &BTreeSet::new())) }
+    }
+
     pub(crate) fn feed(&mut self, bytes: &[u8], packer: &mut Packer) {
         for window in bytes.chunks(WINDOW_BYTES) {
             self.uncut.extend_from_slice(window);

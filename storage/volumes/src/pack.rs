@@ -67,12 +67,6 @@ impl Packer {
         Self { sealer, packs, number, open: Vec::new(), finished: Vec::new() }
     }
 
-    /// Stores a chunk unless it is known.
-    pub(crate) fn add(&mut self, bytes: &[u8], known: &mut Known) -> Chunk {
-        let id = self.sealer.keys.id(bytes);
-        *known.entry(id).or_insert_with(|| self.store(id, bytes))
-    }
-
     pub(crate) fn store(&mut self, id: [u8; 32], bytes: &[u8]) -> Chunk {
         self.append(id, bytes.len() as u32, |sealer, pack| sealer.seal(&id, bytes, pack))
     }

@@ -8,8 +8,8 @@ use bincode::{Decode, Encode};
 
 use crate::PointError;
 use crate::chunk::Chunk;
-use crate::cutter::WINDOW_BYTES;
-use crate::pack::{CHUNK_MAX, Known, PACK_BYTES_MAX, Pack, PackInfo, Packer, cut};
+use crate::cutter::StreamedFile;
+use crate::pack::{Known, PACK_BYTES_MAX, Pack, PackInfo, Packer};
 use crate::seal::{Opener, PointKeys, Sealer};
 use crate::tree::{TREES_BYTES_MAX, Tree, encode};
 
@@ -57,47 +57,27 @@ fn split_number(stored: &[u8]) -> Option<(u32, &[u8])> {
     body.split_first_chunk().map(|(number, body)| (u32::from_le_bytes(*number), body))
 }
 
-/// Cuts the encoded trees into chunks while they are encoded. They can have hundreds of megabytes.
+/// Cuts the trees into chunks while they are encoded. They can have hundreds of megabytes.
 struct TreeWriter<'a> {
     packer: &'a mut Packer,
-    known: &'a mut Known,
-    uncut: Vec<u8>,
-    chunks: Vec<Chunk>,
-    cut_bytes: usize,
+    file: &'a mut StreamedFile,
+    bytes_left: usize,
 }
 
-impl TreeWriter<'_> {
-    /// Stores chunks for as long as `left_min` bytes or more are left.
-    fn cut(&mut self, left_min: usize) -> Result<(), EncodeError> {
-        self.cut_bytes += self.uncut.len();
-        if self.cut_bytes > TREES_BYTES_MAX {
-            return Err(EncodeError::UnexpectedEnd);
-        }
-        let mut rest = &self.uncut[..];
-        while rest.len() >= left_min {
-            let (chunk, after) = rest.split_at(cut(rest));
-            self.chunks.push(self.packer.add(chunk, self.known));
-            rest = after;
-        }
-        self.cut_bytes -= rest.len();
-        self.uncut.drain(..self.uncut.len() - rest.len());
+impl Writer for TreeWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes.len()).ok_or(EncodeError::UnexpectedEnd)?;
+        self.file.feed(bytes, self.packer);
         Ok(())
     }
 }
 
-impl Writer for &mut TreeWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
-        self.uncut.extend_from_slice(bytes);
-        // A cut depends on the `CHUNK_MAX` bytes that follow the last one.
-        if self.uncut.len() < WINDOW_BYTES { Ok(()) } else { self.cut(CHUNK_MAX) }
-    }
-}
-
-fn store_trees(trees: &[&Tree], packer: &mut Packer, known: &mut Known) -> Result<Vec<Chunk>, PointError> {
-    let mut writer = TreeWriter { packer, known, uncut: Vec::new(), chunks: Vec::new(), cut_bytes: 0 };
-    let written = bincode::encode_into_writer(trees, &mut writer, bincode::config::standard());
-    written.and_then(|()| writer.cut(1)).map_err(|_| PointError::TooLarge("list of files"))?;
-    Ok(writer.chunks)
+fn store_trees(trees: &[&Tree], packer: &mut Packer, known: Known) -> Result<Vec<Chunk>, PointError> {
+    let mut file = StreamedFile::with_known_chunks(known);
+    let writer = TreeWriter { packer, file: &mut file, bytes_left: TREES_BYTES_MAX };
+    bincode::encode_into_writer(trees, writer, bincode::config::standard())
+        .map_err(|_| PointError::TooLarge("list of files"))?;
+    Ok(file.end(packer).into_iter().map(|extent| extent.chunk).collect())
 }
 
 impl Root {
@@ -136,7 +116,7 @@ impl Root {
     ) -> Result<(Self, Pack, Vec<Pack>), PointError> {
         // A target stores the packs with trees twice, so they should have little else.
         packer.close_if_large();
-        let chunks = store_trees(&trees, &mut packer, known)?;
+        let chunks = store_trees(&trees, &mut packer, std::mem::take(known))?;
         packer.close();
         let used = trees.iter().flat_map(|tree| tree.chunks()).chain(&chunks).map(|chunk| chunk.pack);
         let used: BTreeSet<u32> = used.collect();

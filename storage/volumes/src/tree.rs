@@ -14,6 +14,7 @@ use crate::files::{Details, Kind, Stat};
 /// Most bytes of the encoded trees of one point, which are held in memory. That is enough for about
 /// 300 GiB in large files, or five million small ones.
 pub(crate) const TREES_BYTES_MAX: usize = 1 << 30;
+/// Most room for new files in a decoded tree.
 const SPARE_ENTRIES_MAX: usize = 100_000;
 
 /// A chunk of a file, and its position there.
@@ -76,8 +77,8 @@ pub struct Tree {
     pub entries: Vec<Entry>,
 }
 
-/// As that of a `Vec`, but with spare room. Room that is never used takes no memory, whereas the
-/// first new file would make a full list take twice its size.
+/// Decodes the entries like a `Vec`, with spare capacity. Unused capacity takes no memory. Without
+/// it, the first new file would copy the whole list.
 impl<Context> Decode<Context> for Tree {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let len = usize::decode(decoder)?;

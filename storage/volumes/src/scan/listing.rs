@@ -118,7 +118,8 @@ impl Scanner {
 
     /// Most files are unchanged, so each is compared as it is found, and then takes no memory.
     fn list_changes(&self, volume: &Volume) -> Result<Changes, PointError> {
-        let (tree, rereads) = (&volume.tree, self.rereads());
+        let tree = &volume.tree;
+        let rereads = self.rereads();
         let stays = Vec::from_iter(tree.entries.iter().map(|_| AtomicBool::new(false)));
         let nested = Mutex::new(BTreeMap::<u64, Listed>::new());
         thread_local! {
