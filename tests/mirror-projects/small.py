@@ -5,6 +5,7 @@ A control group limits all of a host: its engine, its containers and Longshore. 
 
 import atexit
 import contextlib
+import math
 import os
 import random
 import re
@@ -75,8 +76,8 @@ class SmallHosts(DefaultHosts):
             with contextlib.suppress(OSError, KeyError, IndexError):
                 if os.path.samefile(f"/proc/{process}/exe", self.longshore):
                     kib = dict(re.findall(r"Rss(\w+):\s*(\d+)", Path(f"/proc/{process}/status").read_text()))
-                    used[arguments_of(process)[1]] += (int(kib["Anon"]) + int(kib["Shmem"])) // 1024
-                    used["the program"] = max(used["the program"], int(kib["File"]) // 1024)
+                    used[arguments_of(process)[1]] += math.ceil((int(kib["Anon"]) + int(kib["Shmem"])) / 1024)
+                    used["the program"] = max(used["the program"], math.ceil(int(kib["File"]) / 1024))
         return used
 
     def daemons(self, number):
