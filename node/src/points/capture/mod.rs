@@ -5,32 +5,32 @@
 //! *unsettled*: its times cannot prove that it is unchanged, so the next round reads it again.
 
 mod frozen;
+mod pause;
+mod tars;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::{join, try_join};
 use longshore_core::{FormatLevel, Instant, NodeId, Runtime};
 use longshore_model::codec;
 use longshore_model::operations::Kept;
 use longshore_model::projects::{Project, ProjectInfo, Service};
 use longshore_model::sessions::*;
-use longshore_volumes::{Pending, PointKeys, Root, Round, SETTLED_AFTER, Scanner, Tree};
+use longshore_volumes::{PointKeys, Root, Round, SETTLED_AFTER, Scanner, Tree};
 
+use self::pause::InPause;
 use super::blobs::Scope;
 use super::caches::{SavedCache, namespaces_of};
 use super::failure::{Failure, blocking};
-use super::gaps::mib;
 use super::generations::BeforeRemoval;
 use super::holders::{AHEAD, Uploader};
-use super::last_points::{omission, with_missing_caches};
-use super::pause_errors::PauseAdvice;
+use super::last_points::with_missing_caches;
 use super::payload::{Payload, SavedRun};
 use super::reading::{Pace, Reading};
 use super::runner::{Attempt, StopFor};
 use super::stopping::{Stopped, check_strangers, is_writing};
 use super::validate::check_quota;
-use crate::docker::{ContainerState, VolumeUser};
+use crate::docker::VolumeUser;
 
 /// Most rounds while the containers run.
 const ROUNDS_MAX: u32 = 4;
@@ -38,29 +38,9 @@ const ROUNDS_MAX: u32 = 4;
 const UNSETTLED_BYTES_MAX: u64 = 32 << 20;
 /// A shorter round says little about the rate.
 const RATE_BYTES_MIN: u64 = 64 << 20;
-/// With fewer files, the time to list them is no part of the estimate of a pause.
-const MANY_FILES: usize = 20_000;
-const LISTINGS_TIMED_MAX: u32 = 3;
-/// The estimate of a pause may be this multiple of its limit. It is over 1, because paused
-/// containers leave more of the processors and the disk.
-const ESTIMATE_MAX: f64 = 1.2;
-/// The same after a pause was too short.
-const ESTIMATE_MAX_AFTER_A_FAILURE: f64 = 0.8;
-/// One in this many attempts after such a failure gets the usual multiple again.
-const ATTEMPTS_PER_CHANCE: u64 = 8;
 /// After this many failed attempts, a point shares no packs with the previous one. Lost packs of
 /// that point may be what has failed.
 const FAILURES_BEFORE_FULL_POINT: u32 = 2;
-/// How long the session's group may take to answer while the containers are paused.
-const STATE_TIMEOUT: Duration = Duration::from_millis(PAUSE_USUAL_MS / 2);
-
-/// What happens to the changed files while the containers are paused.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum InPause {
-    Read,
-    /// They are only cloned, and the clones are read after the pause.
-    Clone,
-}
 
 /// The encoded [`Application`](super::payload::Application) of a new point.
 struct SavedApplication {
@@ -181,12 +161,6 @@ impl Attempt {
         if has_target { Scope::FilesAndImages } else { Scope::Files }
     }
 
-    /// The session with its state, while its containers are paused.
-    async fn state_in_pause(&self) -> Result<SessionInfo, Failure> {
-        let late = Failure::transient("the session's group did not answer during the pause");
-        Runtime::timeout(STATE_TIMEOUT, self.reread_with_values()).await.map_err(|_| late)?
-    }
-
     /// Freezes the caches, and downloads their keys at once.
     async fn read_caches(&self, namespaces: &[String]) -> Vec<SavedCache> {
         let frozen = self.freeze(namespaces).await;
@@ -235,12 +209,6 @@ impl Attempt {
         // As an import, this point of old data never counts as the session's newest.
         Box::pin(capture.finish(&moment, PointReason::Import, Scope::Files)).await
     }
-}
-
-/// The end of an error about a pause that is too short. `largest`: as [`Pending::largest`].
-fn name_largest_file(largest: Option<(String, String, u64)>) -> String {
-    let Some((volume, path, bytes)) = largest else { return String::new() };
-    format!("; the largest changed file is {path} of volume {volume:?}, with {}", mib(bytes))
 }
 
 /// The service of a project that a run belongs to.
@@ -323,84 +291,10 @@ impl<'a> Capture<'a> {
         })
     }
 
-    fn pause_max(&self) -> Duration {
-        let session = &self.attempt.info.session;
-        let limit_ms = if self.attempt.is_default_backup() {
-            session.scheduled_pause_ms()
-        } else {
-            session.backup.settings.pause_ms
-        };
-        Duration::from_millis(limit_ms)
-    }
-
-    fn pause_advice(&self) -> PauseAdvice {
-        if self.attempt.is_default_backup() {
-            PauseAdvice::DefaultBackup
-        } else {
-            PauseAdvice::RequestedPoint
-        }
-    }
-
     /// Leaves out the nodes on which this point would exceed the disk budget for default backups.
     async fn drop_holders_over_budget(&mut self) -> Result<(), Failure> {
         let bytes = self.reading.scan(AHEAD, |scanner| scanner.total_bytes()).await?;
         self.reading.uploader.keep_within_budget(bytes, self.base).await
-    }
-
-    /// Runs the `tar` hooks of the services. Returns whether any file is left to read from the
-    /// disk.
-    async fn take_tars(&mut self) -> Result<bool, Failure> {
-        let attempt = self.attempt;
-        if let Some(info) = self.project.clone() {
-            for run in &attempt.info.runs {
-                if let Some(service) = service_of(&info.project, run) {
-                    self.take_tar_of(service, run).await?;
-                }
-            }
-        }
-
-        let has_run_a_hook = self.first_tar_began_ms.is_some();
-        if !has_run_a_hook {
-            return Ok(!self.volumes.is_empty());
-        }
-        // `AHEAD` only limits the packs that may still be uploading when `scan` returns.
-        self.reading.scan(AHEAD, |scanner| scanner.has_files_outside_tars()).await
-    }
-
-    /// Runs the `tar` hook of a service, if it has one and the container of `run` is running.
-    /// Otherwise this does nothing, and the service's files are later read from the disk.
-    async fn take_tar_of(&mut self, service: &Service, run: &Kept) -> Result<(), Failure> {
-        let Some(hook) = service.tar_hook.as_ref() else { return Ok(()) };
-        let attempt = self.attempt;
-        let name = &service.name;
-        let failed = |failure: Failure| Failure {
-            text: format!("the `tar` command of {name} has failed: {failure}"),
-            ..failure
-        };
-        let Some((volume, folder)) = volume_with(&run.spec.container, &hook.path) else {
-            return Err(failed(Failure::lasting(format!("{} is in no volume with data", hook.path))));
-        };
-
-        // The hook runs in the run's first container.
-        let container_name = run.spec.container_name(run.run, 0);
-        let users = attempt.points.volume_host()?.users(&[volume.to_owned()]).await?;
-        let running =
-            users.iter().find(|user| user.name == container_name && user.state == ContainerState::Running);
-        let Some(container) = running else { return Ok(()) };
-
-        attempt.progress.begin(format!("reading the tar of {name}"), 0);
-        // A tar of a whole volume spares its writers the pause.
-        if folder.is_empty() {
-            self.volumes.retain(|other| other != volume);
-        }
-        self.first_tar_began_ms.get_or_insert_with(Runtime::unix_time_ms);
-
-        let engine = &**attempt.points.engine()?;
-        let given_name = attempt.info.session.given_name(volume).to_owned();
-        let omitted =
-            self.reading.take_tar(engine, &container.id, hook, given_name, folder).await.map_err(failed)?;
-        self.omissions.extend(omission(name, &hook.path, omitted));
-        Ok(())
     }
 
     /// As users know them.
@@ -460,14 +354,6 @@ impl<'a> Capture<'a> {
         Ok(Moment { caches, ..Moment::now(info) })
     }
 
-    /// The hooks have provided all files, so nothing is paused.
-    async fn with_only_tars(&mut self) -> Result<Moment, Failure> {
-        self.while_running(1).await?;
-        let caches = self.attempt.read_caches(&self.caches).await;
-        let info = self.attempt.reread_with_values().await?;
-        Ok(Moment { caches, ..Moment::now(info) })
-    }
-
     /// Reads the volumes, and stops the containers for the last changes. It serves `--consistency
     /// stop`, and both points of a move.
     async fn with_a_stop(&mut self) -> Result<Moment, Failure> {
@@ -486,97 +372,6 @@ impl<'a> Capture<'a> {
         self.while_stopped().await
     }
 
-    /// Reads what can be read before a pause. Returns a message for the user if the rest would not
-    /// fit into the pause. `None`: go on and pause.
-    async fn prepare_pause(&mut self, method: InPause) -> Result<Option<String>, Failure> {
-        // A host that cannot clone, or cannot pause, fails before anything is read.
-        if method == InPause::Clone {
-            self.reading.scan(AHEAD, |scanner| scanner.can_clone()).await?;
-        }
-        // With no containers, this only tests whether the host can pause.
-        drop(self.attempt.points.volume_host()?.pause(&[], self.pause_max()).await?);
-
-        if method == InPause::Clone {
-            // The clones are read after the pause, so further rounds would gain nothing.
-            self.while_running(1).await?;
-        } else {
-            self.while_running(ROUNDS_MAX).await?;
-        }
-        self.why_no_pause().await
-    }
-
-    /// Estimates how long it takes to list the files, and to read the changed ones at the last
-    /// round's rate. If the containers may not pause for so long, returns a message for the user.
-    /// `None`: try the pause.
-    async fn why_no_pause(&mut self) -> Result<Option<String>, Failure> {
-        // There is no rate if no round was long enough to measure it.
-        let mut pending = Pending::default();
-        if self.bytes_per_s.is_some() {
-            pending = self.reading.scan(AHEAD, |scanner| scanner.pending_bytes()).await?;
-        }
-        let Pending { bytes, largest } = pending;
-        let reading_s = self.bytes_per_s.map_or(0.0, |rate| bytes as f64 / rate);
-        let listing_s = self.time_a_listing().await?.as_secs_f64();
-
-        // After a failure of this kind, be stricter, to spare the containers another useless pause.
-        // Some attempts get the usual tolerance at random, so that they can still succeed.
-        let advice = self.pause_advice();
-        let last_error = self.attempt.info.session.last_attempt.as_ref().and_then(|last| last.error.as_ref());
-        let has_exceeded_the_limit_before = last_error.is_some_and(|error| advice.is_given_in(error));
-        let is_strict =
-            has_exceeded_the_limit_before && !Runtime::random_u64().is_multiple_of(ATTEMPTS_PER_CHANCE);
-        let tolerance = if is_strict { ESTIMATE_MAX_AFTER_A_FAILURE } else { ESTIMATE_MAX };
-
-        let needed_s = listing_s + reading_s;
-        let limit_s = self.pause_max().as_secs_f64();
-        if needed_s <= limit_s * tolerance {
-            return Ok(None);
-        }
-        if listing_s > reading_s {
-            return Ok(Some(advice.too_many_files(
-                self.reading.scanner()?.listed_files(),
-                needed_s,
-                limit_s,
-            )));
-        }
-        Ok(Some(advice.not_paused(&mib(bytes), needed_s, limit_s, &name_largest_file(largest))))
-    }
-
-    /// How long the pause will need to find the changed files. Zero if there are few files.
-    async fn time_a_listing(&mut self) -> Result<Duration, Failure> {
-        if self.reading.scanner()?.listed_files() < MANY_FILES {
-            return Ok(Duration::ZERO);
-        }
-        // The first listing may have to read from the disk what the pause then finds cached.
-        let mut shortest = Duration::MAX;
-        for _ in 0..LISTINGS_TIMED_MAX {
-            let began = Instant::now();
-            self.reading.scan(AHEAD, |scanner| scanner.count_changes()).await?;
-            shortest = shortest.min(began.elapsed());
-            if shortest < self.pause_max() / 2 {
-                break;
-            }
-        }
-        Ok(shortest)
-    }
-
-    /// Ends the job with `error`, and without a pause. What it has read stays as a draft, whose
-    /// packs the next attempt shares. Drafts need all nodes at release 0.21.0.
-    async fn give_up(self, error: String) -> Result<Report, Failure> {
-        let attempt = self.attempt;
-        let points = &attempt.points;
-        let failure = Failure::lasting(error);
-        if !points.router.knows(FormatLevel::V0_21) {
-            return Err(failure);
-        }
-
-        let moment = Moment::now(attempt.info.clone());
-        // A draft serves only for its packs, so it gets no new files or images of the application.
-        let draft =
-            Box::new(Box::pin(self.finish(&moment, PointReason::Manual, Scope::OnlyFromPrevious)).await?);
-        Ok(Report::GaveUp { error: failure.at(&points.name(points.core.me)).text, draft })
-    }
-
     /// The containers that may be writing to the volumes.
     async fn writers(&self) -> Result<Vec<VolumeUser>, Failure> {
         let host = self.attempt.points.volume_host()?;
@@ -592,60 +387,6 @@ impl<'a> Capture<'a> {
             }
             None => Ok(()),
         }
-    }
-
-    /// Pauses the containers that write to the volumes, and reads what has changed since the last
-    /// round. Returns the moment that the point shows.
-    async fn while_paused(&mut self, method: InPause) -> Result<Moment, Failure> {
-        let attempt = self.attempt;
-        let writers = self.writers().await?;
-        let namespaces = self.caches.clone();
-        let pause = attempt.points.volume_host()?.pause(&writers, self.pause_max()).await?;
-        let began = Instant::now();
-
-        // The state and the caches are read meanwhile, so that they show the same moment as the
-        // volumes. `freeze` makes each cache set its keys aside, and `fetch_caches` downloads them.
-        // `mapped` lists the memory-mapped files, whose times may not show a write.
-        let changes = self.read_in_pause(method, Round::AtRest { mapped: pause.mapped() }, began);
-        let state = attempt.state_in_pause();
-        let (read, frozen) = join(try_join(Box::pin(changes), state), attempt.freeze(&namespaces)).await;
-        // The pause ends before any error is returned.
-        let stayed_paused = pause.end().await;
-        let ((), info) = read?;
-        let moment = Moment::of(info, began);
-
-        if !stayed_paused {
-            return Err(Failure::transient("the containers went on before their changes were read"));
-        }
-        self.check_no_new_writers(&writers).await?;
-
-        let caches = attempt.fetch_caches(frozen).await;
-        // This reads the clones, if there are any.
-        self.reading.read(Pace { hurries: false, deadline: None }).await?;
-        Ok(Moment { caches, ..moment })
-    }
-
-    /// Reads or clones the changed files. `began` is the start of the pause. Fails if the pause
-    /// exceeds its limit.
-    async fn read_in_pause(&mut self, method: InPause, round: Round, began: Instant) -> Result<(), Failure> {
-        let limit = self.pause_max();
-        self.begin(round).await?;
-        let largest = self.reading.scanner()?.largest_unread();
-
-        let is_in_time = match method {
-            InPause::Clone => {
-                // `detach` clones the large files, and reads the rest. `usize::MAX` allows any
-                // number of packs to be uploading, so that the pause does not wait for the network.
-                self.reading.scan(usize::MAX, Scanner::detach).await?;
-                began.elapsed() <= limit
-            }
-            InPause::Read => self.reading.read(Pace { hurries: true, deadline: Some(began + limit) }).await?,
-        };
-        if !is_in_time {
-            let error = self.pause_advice().paused_in_vain(limit.as_secs(), &name_largest_file(largest));
-            return Err(Failure::lasting(error));
-        }
-        Ok(())
     }
 
     /// Reads the volumes of a project that `down` has removed. The point gets the records of the
