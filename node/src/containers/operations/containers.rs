@@ -281,27 +281,41 @@ impl RunAttempt<'_> {
         self.hosting.copies.provide(&new.spec.named_volumes()).await?;
         self.hosting.set_up(&mut new.spec, setup).await?;
         self.own_volumes(&new.spec).await;
-        let handed = self.hosting.hand_volumes(new, setup).await?;
         self.hosting.limit_log(&mut new.spec);
-        // `handed` holds the volumes' turn, for which the removal of another container would wait.
-        let made =
-            if handed.is_some() { self.create_if_name_is_free(new).await } else { self.create(new).await };
-        let mut id = match made {
+        let mut id = match self.create_with_volumes(new, setup).await {
             // A container may have been created or renamed since.
             Err(EngineError::NameTaken { .. }) => {
-                drop(handed);
                 Runtime::sleep(RETRY_PAUSE).await;
                 new.name = self.hosting.wait_for_predecessors(setup, &name).await?;
                 self.hosting.copies.provide(&new.spec.named_volumes()).await?;
-                self.create(new).await?
+                self.make_room(new.name.clone()).await?;
+                self.create_with_volumes(new, setup).await?
             }
-            made => self.hosting.note_created(handed).await.and(made)?,
+            made => made?,
         };
         if self.hosting.learn_log_limit(&id, &mut new.spec).await? {
             self.engine.remove(&id, true).await?;
             id = self.create(new).await?;
         }
         self.hosting.connect(&id, setup).await.map(|()| id)
+    }
+
+    /// Gives the container its service's anonymous volumes, and creates it. After a failure, `new`
+    /// has its own mounts again.
+    async fn create_with_volumes(
+        &self,
+        new: &mut NewContainer,
+        setup: &ServiceSetup,
+    ) -> Result<String, EngineError> {
+        let own_mounts = new.spec.mounts.clone();
+        let handed = self.hosting.hand_volumes(new, setup).await?;
+        // `handed` holds the volumes' turn, for which the removal of another container would wait.
+        let made =
+            if handed.is_some() { self.create_if_name_is_free(new).await } else { self.create(new).await };
+        if made.is_err() {
+            new.spec.mounts = own_mounts;
+        }
+        self.hosting.note_created(handed).await.and(made)
     }
 
     /// `pulls`: the value of `--pull`.
