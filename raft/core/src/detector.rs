@@ -220,8 +220,13 @@ impl Detector {
 
     /// The earliest time at which a peer's state changes if no heartbeat arrives.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        let grace_ms = self.overload.grace_ms(self.now_ms);
+        let grace_ms = self.grace_ms();
         self.peers.values().filter_map(|peer| peer.next_change_ms(&self.config, grace_ms)).min()
+    }
+
+    /// How much longer than usual peers may be silent, because hosts are overloaded.
+    pub fn grace_ms(&self) -> u64 {
+        self.overload.grace_ms(self.now_ms)
     }
 
     /// The state of `node`. Nodes that are not watched count as failed.

@@ -178,6 +178,11 @@ impl Monitor {
         detector.watched().filter(|peer| detector.state(*peer) == PeerState::Alive).collect()
     }
 
+    /// How much longer than usual peers may be silent, because hosts are overloaded.
+    pub fn grace(&self) -> Duration {
+        Duration::from_millis(self.detector.lock().grace_ms())
+    }
+
     /// Those to which it passes news of all others. `None` in a small fleet, in which everybody
     /// tells everybody.
     pub fn listeners(&self) -> Option<Vec<NodeId>> {

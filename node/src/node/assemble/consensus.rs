@@ -14,7 +14,7 @@ use longshore_raft::consensus::monitor::{Monitor, MonitorOptions};
 use longshore_raft::consensus::router::Router;
 use longshore_raft::transport::TransportRef;
 use longshore_raft::transport::pki::Authority;
-use longshore_raft::transport::relay::Relay;
+use longshore_raft::transport::relay::{Outlook, Relay};
 use longshore_storage::log::{Committer, Damage, SegmentedLog};
 use longshore_storage::snapshot::SnapshotStore;
 use longshore_storage::{Disk, LogStore, StreamId, StreamState};
@@ -268,9 +268,11 @@ impl<'a> Connection<'a, '_> {
         let (identity, monitor) =
             (&self.node.identity, self.start_monitor(storage, &intake.router, transport));
         let (watcher, formats) = (Arc::downgrade(&monitor), Arc::clone(&storage.formats));
-        relay.set_helpers(move || {
+        relay.set_outlook(move || {
             let monitor = watcher.upgrade().filter(|_| formats.agreed() >= FormatLevel::V0_16);
-            monitor.map(|monitor| monitor.heard()).unwrap_or_default()
+            monitor
+                .map(|monitor| Outlook { helpers: monitor.heard(), grace: monitor.grace() })
+                .unwrap_or_default()
         });
         let group = Group::<ControlState>::open(GroupOptions {
             group: GroupId::CONTROL,

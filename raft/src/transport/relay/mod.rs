@@ -30,10 +30,18 @@ use super::gatekeeper::{ClaimError, Gatekeeper};
 use super::{BoxFuture, Handler, Lane, TrafficTotals, Transport, TransportError, TransportRef};
 
 type Reply = Result<Bytes, TransportError>;
-/// Lists the living nodes that may help. Empty while the fleet has nodes without a relay.
-type Helpers = Box<dyn Fn() -> Vec<NodeId> + Send + Sync>;
+type OutlookSource = Box<dyn Fn() -> Outlook + Send + Sync>;
 
 const CONNECTED_WITHIN: Duration = Duration::from_secs(2);
+
+/// What the failure detector knows, as far as it matters for detours.
+#[derive(Debug, Clone, Default)]
+pub struct Outlook {
+    /// The living nodes that may help. Empty while the fleet has nodes without a relay.
+    pub helpers: Vec<NodeId>,
+    /// How much longer than usual an answer may take, because hosts are overloaded.
+    pub grace: Duration,
+}
 
 /// A peer that is reached through a helper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,8 +94,8 @@ pub struct Relay {
     gatekeeper: Arc<dyn Gatekeeper>,
     /// Weak, since the transport owns its handler.
     direct: OnceLock<Weak<dyn Transport>>,
-    /// With the time at which they were set.
-    helpers: OnceLock<(Helpers, Instant)>,
+    /// With the time at which it was set.
+    outlook: OnceLock<(OutlookSource, Instant)>,
     state: RwLock<State>,
     /// The start of each peer that the gatekeeper has let in last. It has a lock of its own, since
     /// the transport below asks its gatekeeper under locks that requests take after `state`.
@@ -109,13 +117,13 @@ struct Relayed {
 
 impl Relay {
     pub fn new(gatekeeper: Arc<dyn Gatekeeper>, handler: Arc<dyn Handler>) -> Arc<Self> {
-        let (direct, helpers, state, admitted, closed) = Default::default();
+        let (direct, outlook, state, admitted, closed) = Default::default();
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             handler,
             gatekeeper,
             direct,
-            helpers,
+            outlook,
             state,
             admitted,
             closed,
@@ -129,8 +137,12 @@ impl Relay {
     }
 
     /// Before this call, it looks for no detour.
-    pub fn set_helpers(&self, helpers: impl Fn() -> Vec<NodeId> + Send + Sync + 'static) {
-        self.helpers.get_or_init(|| (Box::new(helpers), Instant::now()));
+    pub fn set_outlook(&self, source: impl Fn() -> Outlook + Send + Sync + 'static) {
+        self.outlook.get_or_init(|| (Box::new(source), Instant::now()));
+    }
+
+    fn outlook(&self) -> Outlook {
+        self.outlook.get().map(|(source, _)| source()).unwrap_or_default()
     }
 
     /// The peers without a direct link.
@@ -140,7 +152,7 @@ impl Relay {
 
     /// A node that has just started may only be slow to connect, so it takes part in no detour.
     fn is_connecting(&self) -> bool {
-        self.helpers.get().is_some_and(|(_, since)| since.elapsed() < CONNECTED_WITHIN)
+        self.outlook.get().is_some_and(|(_, since)| since.elapsed() < CONNECTED_WITHIN)
     }
 
     fn is_admitted(&self, peer: NodeId, start: u64) -> bool {

@@ -8,11 +8,11 @@ use longshore_core::lineage::DataVersion;
 use longshore_core::{NodeId, Runtime};
 
 use super::message::{self, Cargo, Head};
-use super::{CALL_LANES, Relay, Way};
+use super::{CALL_LANES, Outlook, Relay, Way};
 use crate::transport::Lane;
 use crate::transport::gatekeeper::Gatekeeper;
 
-/// Time limit of a probe and of a greeting, and the pause between two probes during a detour.
+/// Usual time limit of a probe and of a greeting, and the pause between two probes during a detour.
 const PROBE_TIME: Duration = Duration::from_secs(1);
 /// The direct link gets this head start. So a peer that was only slow gets no detour.
 const HEAD_START: Duration = Duration::from_millis(150);
@@ -59,15 +59,21 @@ impl Relay {
         }
     }
 
+    /// On overloaded hosts a late answer says nothing about a link. Each change of a way fails the
+    /// requests on it, and their repetitions would add to the load.
+    fn time_limit(&self) -> Duration {
+        PROBE_TIME + self.outlook().grace
+    }
+
     async fn probe(&self, peer: NodeId) -> bool {
-        self.ask(peer, Lane::Heartbeat, Head::Probe.with(&[]), PROBE_TIME).await.is_ok()
+        self.ask(peer, Lane::Heartbeat, Head::Probe.with(&[]), self.time_limit()).await.is_ok()
     }
 
     /// Returns when the direct link works again, or the detour does not.
     async fn watch(&self, way: &Way) {
         let (peer, mut good) = (way.detour.peer, 0);
         while good < GOOD_PROBES && self.is_admitted(peer, way.starts.1) {
-            let both = join(self.probe(peer), self.request_by(way, Lane::Heartbeat, &[], PROBE_TIME));
+            let both = join(self.probe(peer), self.request_by(way, Lane::Heartbeat, &[], self.time_limit()));
             let ((is_direct, relayed), ()) = join(both, Runtime::sleep(PROBE_TIME)).await;
             if relayed.is_err() {
                 return;
@@ -83,7 +89,9 @@ impl Relay {
     async fn end_gently(&self, way: &Way) {
         for _ in 0..GENTLE_ATTEMPTS {
             let before = way.calls.sent.load(Ordering::SeqCst);
-            if try_join_all(CALL_LANES.map(|lane| self.request_by(way, lane, &[], PROBE_TIME))).await.is_err()
+            if try_join_all(CALL_LANES.map(|lane| self.request_by(way, lane, &[], self.time_limit())))
+                .await
+                .is_err()
             {
                 return;
             }
@@ -99,7 +107,7 @@ impl Relay {
 
     /// Returns whether a detour has begun.
     async fn find_helper(&self, peer: NodeId) -> bool {
-        let mut helpers = self.helpers.get().map(|(list, _)| list()).unwrap_or_default();
+        let Outlook { mut helpers, grace } = self.outlook();
         let detours = self.detours();
         helpers.retain(|helper| *helper != peer && detours.iter().all(|it| it.peer != *helper));
         if helpers.is_empty() || self.is_connecting() {
@@ -108,7 +116,8 @@ impl Relay {
         let first = Runtime::random_u64() as usize % helpers.len();
         helpers.rotate_left(first);
         let greeted = async {
-            Runtime::sleep(HEAD_START).await;
+            // Only a part of the grace, so that a detour still comes before the peer is suspected.
+            Runtime::sleep(HEAD_START + grace / 4).await;
             let own = self.gatekeeper.shown()?;
             let greetings =
                 helpers.iter().take(HELPERS_TRIED).map(|helper| Box::pin(self.greet(*helper, peer, own)));
@@ -133,7 +142,7 @@ impl Relay {
 
     /// Returns the helper and the id of the peer's start, if both gatekeepers agree.
     async fn greet(&self, helper: NodeId, peer: NodeId, own: DataVersion) -> Result<(NodeId, u64), ()> {
-        let send = |cargo| self.forward((helper, peer), Lane::Heartbeat, (cargo, &[]), PROBE_TIME);
+        let send = |cargo| self.forward((helper, peer), Lane::Heartbeat, (cargo, &[]), self.time_limit());
         let reply = send(Cargo::Hello(own)).await.map_err(drop)?;
         match message::decode::<Option<DataVersion>>(&reply).ok_or(())?.0 {
             Some(shown) if self.lets_in(peer, Some(shown)) => return Ok((helper, shown.start.id)),

@@ -9,8 +9,8 @@ use longshore_core::lineage::DataVersion;
 use longshore_core::{NodeId, Runtime};
 use proptest::prelude::*;
 
-use super::Relay;
 use super::message::{Cargo, Head};
+use super::{Outlook, Relay};
 use crate::recorded::{Records, each};
 use crate::transport::memory::{Link, MemoryNetwork};
 use crate::transport::*;
@@ -64,18 +64,24 @@ struct Node {
 }
 
 async fn fleet() -> (MemoryNetwork, [Node; 3]) {
-    let fleet = new_fleet();
+    fleet_with(Duration::ZERO).await
+}
+
+/// `grace`: as [`Outlook::grace`].
+async fn fleet_with(grace: Duration) -> (MemoryNetwork, [Node; 3]) {
+    let fleet = new_fleet(grace);
     Runtime::sleep(super::CONNECTED_WITHIN).await;
     fleet
 }
 
-fn new_fleet() -> (MemoryNetwork, [Node; 3]) {
+fn new_fleet(grace: Duration) -> (MemoryNetwork, [Node; 3]) {
     let network = MemoryNetwork::new(1);
     let nodes = [A, B, C].map(|id| {
         let echo = Arc::new(Echo::default());
         let relay = Relay::new(echo.clone(), echo.clone());
         network.attach(id, relay.clone());
-        relay.set_helpers(move || [A, B, C].into_iter().filter(|other| *other != id).collect());
+        let helpers = Vec::from_iter([A, B, C].into_iter().filter(|other| *other != id));
+        relay.set_outlook(move || Outlook { helpers: helpers.clone(), grace });
         Node { echo, transport: relay.over(network.transport(id)), relay }
     });
     (network, nodes)
@@ -123,6 +129,20 @@ async fn peer_that_is_slow_for_all_gets_no_detour_and_takes_none() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn detour_between_overloaded_hosts_outlasts_late_answers() {
+    let (network, [a, _b, _c]) = fleet_with(Duration::from_millis(1_600)).await;
+    network.cut(A, B);
+    a.notice(B).await;
+    Runtime::sleep(TIMEOUT).await;
+    let detours = a.relay.detours();
+    assert_eq!(detours.len(), 1);
+
+    network.set_link(A, C, Link { delay_ms: 1_200..1_201, ..Link::default() });
+    assert_eq!(a.transport.request(B, Lane::Control, "slow".into(), SLOW * 2).await.unwrap(), "slow");
+    assert_eq!(a.relay.detours(), detours);
+}
+
+#[tokio::test(start_paused = true)]
 async fn link_that_has_lost_only_the_first_probe_gets_no_detour() {
     let (network, [a, b, _c]) = fleet().await;
     network.set_link(A, C, Link { delay_ms: 10..11, ..Link::default() });
@@ -164,7 +184,7 @@ async fn call_on_a_detour_gets_its_reply_after_the_link_has_healed() {
 
 #[tokio::test(start_paused = true)]
 async fn node_that_has_just_started_gets_time_to_connect() {
-    let (network, [a, _b, _c]) = new_fleet();
+    let (network, [a, _b, _c]) = new_fleet(Duration::ZERO);
     network.cut(A, B);
     assert_eq!(a.notice(B).await, []);
     Runtime::sleep(super::CONNECTED_WITHIN).await;
