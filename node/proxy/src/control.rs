@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 
+use crate::changes::Piece;
 use crate::error::Error;
 use crate::routes::Routes;
 
@@ -72,6 +73,18 @@ pub(crate) struct List {
 
 /// How a list differs from an earlier one.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    /// The `list_id` of that one.
+    pub(crate) of: u64,
+    /// The new list, without its services.
+    pub(crate) list: List,
+    pub(crate) services: Vec<Piece>,
+    /// The list lacks its `ingress` too, which has an entry for each domain and has not changed.
+    pub(crate) keeps_ingress: bool,
+}
+
+/// Confirms an earlier list. Nodes before release 0.30.1 also send their changes in this form.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Amendment {
     /// The `list_id` of that one.
     pub(crate) of: u64,
@@ -98,6 +111,8 @@ pub(crate) enum Request {
     Store(BTreeMap<String, String>),
     /// Answered with a status, or with `null` if the proxy has another list. Since release 0.24.0.
     Amend(Amendment),
+    /// Answered like `Amend`. Since release 0.30.1.
+    Change(Box<Changes>),
 }
 
 /// Makes the proxy in `folder` stop listening, forget its list and remove its addresses. It ends

@@ -15,7 +15,7 @@
 //! - `float` holds the floating address, and `mirrors` carries the links of mirrored volumes;
 //! - `dns` answers and forwards queries, and `firewall` tests whether they can arrive;
 //! - `control` is the protocol of the unix socket, and `sender` sends routes by it;
-//! - `table`, `sites`, `affinity`, `sources`, `subnet` and `header` are pure;
+//! - `changes`, `table`, `sites`, `affinity`, `sources`, `subnet` and `header` are pure;
 //! - `sockets`, `netlink`, `nftables`, `watch`, `host_routes` and `port_users` wrap the kernel.
 
 mod addresses;
@@ -23,6 +23,7 @@ mod affinity;
 mod budget;
 mod caches;
 mod certificates;
+mod changes;
 mod connection;
 mod control;
 mod dns;

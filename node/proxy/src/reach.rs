@@ -55,16 +55,20 @@ impl Reach {
             reach.zones.entry(format!("{project}{SUFFIX}").to_lowercase()).or_default().push(address);
             reach.services.insert(address, Entry { project, walls, is_cache: service.is_cache });
         }
-        reach.set_clients(&routes.clients);
-        for it in &routes.bridges {
-            let subnet = Subnet::parse(&it.subnet);
-            reach.bridges.extend(subnet.map(|subnet| (subnet, it.project.clone(), it.network.clone())));
-        }
+        reach.set_containers(routes);
         reach
     }
 
-    pub(crate) fn set_clients(&mut self, clients: &[Client]) {
-        self.clients = clients
+    /// Takes the containers of this host, and their networks.
+    pub(crate) fn set_containers(&mut self, routes: &Routes) {
+        self.bridges.clear();
+        for bridge in &routes.bridges {
+            let subnet = Subnet::parse(&bridge.subnet);
+            self.bridges
+                .extend(subnet.map(|subnet| (subnet, bridge.project.clone(), bridge.network.clone())));
+        }
+        self.clients = routes
+            .clients
             .iter()
             .flat_map(|client| client.addresses.values().map(|address| (*address, client.clone())))
             .collect();

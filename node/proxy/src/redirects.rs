@@ -60,17 +60,19 @@ pub(crate) fn wanted(table: &Table, forwarding: &Forwarding) -> BTreeSet<Redirec
     all
 }
 
-/// Blocks.
+/// Blocks. `verifies`: counts the rules first, which takes time for each service of the fleet.
 fn change(
     table: &RuleTable,
     installed: &BTreeSet<Redirect>,
     wanted: &BTreeSet<Redirect>,
+    verifies: bool,
 ) -> Result<(), Errno> {
     if wanted.is_empty() {
         table.remove();
         return Ok(());
     }
-    if !installed.is_empty() && installed.is_subset(wanted) && table.has(installed.len() + HOOKED.len())? {
+    let only_adds = !installed.is_empty() && installed.is_subset(wanted);
+    if only_adds && (!verifies || table.has(installed.len() + HOOKED.len())?) {
         let new = Vec::from_iter(wanted.difference(installed).map(Redirect::rule));
         if new.is_empty() || table.insert(&new).is_ok() {
             return Ok(());
@@ -110,7 +112,7 @@ impl Redirects {
             return;
         }
         let (table, installed) = (self.table.clone(), self.installed.take().unwrap_or_default());
-        let change = move || Ok(change(&table, &installed, &wanted).map(|()| wanted)?);
+        let change = move || Ok(change(&table, &installed, &wanted, verifies).map(|()| wanted)?);
         let changed = Runtime::blocking(change).await.flatten();
         if let Some(error) = changed.as_ref().err() {
             tracing::warn!(%error, "nftables refuses rules, so services take their ports on this host");

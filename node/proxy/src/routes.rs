@@ -50,24 +50,36 @@ pub struct MirrorRoutes {
 }
 
 impl Routes {
-    /// Whether both have the same services, names, ports and networks, as during most of an update.
+    /// Whether both have the same services, names and ports, as during most of an update or a
+    /// failover.
     pub(crate) fn differs_only_in_containers(&self, other: &Self) -> bool {
         let frame = |it: &Self| {
-            let (peers, clients, udp_ports, forwarding) = Default::default();
-            Self { peers, clients, udp_ports, forwarding, ..it.with_services(Vec::new()) }
+            let (peers, bridges, clients, udp_ports, forwarding) = Default::default();
+            Self { peers, bridges, clients, udp_ports, forwarding, ..it.without_services() }
         };
         let bare = |it: &ServiceRoutes| {
             let (backends, nodes, shares, canary) = Default::default();
             ServiceRoutes { backends, nodes, shares, canary, ..it.clone() }
         };
-        let has_same_services = self.services.len() == other.services.len()
-            && self.services.iter().zip(&other.services).all(|(a, b)| a == b || bare(a) == bare(b));
-        has_same_services && frame(self) == frame(other)
+        frame(self) == frame(other) && self.has_services_like(other, bare)
     }
 
-    pub(crate) fn with_services(&self, services: Vec<CowBox<ServiceRoutes>>) -> Self {
+    /// Whether both differ only in which other hosts have the containers of a service.
+    pub(crate) fn differs_only_in_other_hosts(&self, other: &Self) -> bool {
+        let frame = |it: &Self| Self { peers: BTreeMap::new(), ..it.without_services() };
+        let bare = |it: &ServiceRoutes| ServiceRoutes { nodes: Vec::new(), shares: Vec::new(), ..it.clone() };
+        frame(self) == frame(other) && self.has_services_like(other, bare)
+    }
+
+    /// `bare` leaves out of a service what may differ.
+    fn has_services_like(&self, other: &Self, bare: fn(&ServiceRoutes) -> ServiceRoutes) -> bool {
+        self.services.len() == other.services.len()
+            && self.services.iter().zip(&other.services).all(|(a, b)| a == b || bare(a) == bare(b))
+    }
+
+    pub(crate) fn without_services(&self) -> Self {
         Self {
-            services,
+            services: Vec::new(),
             peers: self.peers.clone(),
             bridges: self.bridges.clone(),
             clients: self.clients.clone(),

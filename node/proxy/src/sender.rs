@@ -1,12 +1,12 @@
 //! Gives a proxy its routes. After the first list, only the services that differ are sent.
 
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::control::{Amendment, List, Request, Setup, call, in_time};
+use crate::changes::pieces;
+use crate::control::{Amendment, Changes, List, Request, Setup, call, in_time};
 use crate::error::Error;
 use crate::routes::{Routes, Status};
 
@@ -18,12 +18,15 @@ pub struct RouteSender {
     last: Mutex<Option<(u64, Setup, Arc<Routes>)>>,
 }
 
-/// The part of `old` that must be replaced, and by what.
-fn difference<'a, T: PartialEq>(old: &[T], new: &'a [T]) -> (Range<usize>, &'a [T]) {
-    let is_same = |(old, new): &(&T, &T)| old == new;
-    let first = old.iter().zip(new).take_while(is_same).count();
-    let last = old[first..].iter().rev().zip(new[first..].iter().rev()).take_while(is_same).count();
-    (first..old.len() - last, &new[first..new.len() - last])
+/// The request that turns the list `of`, which has the routes `last`, into one with `routes`.
+fn change(of: u64, setup: &Setup, last: &Routes, routes: &Routes) -> Request {
+    let mut list = List { setup: setup.clone(), routes: routes.without_services() };
+    let keeps_ingress = last.ingress == routes.ingress;
+    if keeps_ingress {
+        list.routes.ingress = Default::default();
+    }
+    let services = pieces(&last.services, &routes.services);
+    Request::Change(Box::new(Changes { of, list, services, keeps_ingress }))
 }
 
 impl RouteSender {
@@ -52,33 +55,10 @@ impl RouteSender {
     /// `None` also if a proxy of an earlier release has taken over.
     async fn amend(&self, setup: &Setup, routes: &Arc<Routes>) -> Option<Status> {
         let (of, last_setup, last) = self.last.lock().take()?;
-        let change = (last_setup != *setup || last != *routes).then(|| {
-            let (gone, new) = difference(&last.services, &routes.services);
-            (gone, Box::new(List { setup: setup.clone(), routes: routes.with_services(new.to_vec()) }))
-        });
-        call(&self.folder, &Request::Amend(Amendment { of, change })).await.ok()?
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-
-    use super::*;
-
-    #[test]
-    fn what_both_lists_begin_and_end_with_is_left_out() {
-        assert_eq!(difference(b"abcde", b"abxye"), (2..4, &b"xy"[..]));
-    }
-
-    proptest::proptest! {
-        #![proptest_config(crate::test_cases::seeded())]
-
-        #[test]
-        fn the_difference_gives_the_new_list(mut old in vec(0..2, 0..6), new in vec(0..2, 0..6)) {
-            let (gone, added) = difference(&old, &new);
-            old.splice(gone, added.iter().copied());
-            assert_eq!(old, new);
+        if last_setup == *setup && last == *routes {
+            return call(&self.folder, &Request::Amend(Amendment { of, change: None })).await.ok()?;
         }
+
+        call(&self.folder, &change(of, setup, &last, routes)).await.ok()?
     }
 }

@@ -16,8 +16,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::addresses::Addresses;
 use crate::certificates::Certificates;
+use crate::changes::assemble;
 use crate::connection::Shared;
-use crate::control::{self, Amendment, List, Request, in_time};
+use crate::control::{self, Amendment, Changes, List, Request, in_time};
 use crate::error::Error;
 use crate::firewall::PortRules;
 use crate::float::FloatingAddress;
@@ -101,6 +102,17 @@ async fn acquire(path: &Path) -> Result<Inheritance, Error> {
     }
 }
 
+/// When the list must be saved.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Saving {
+    Done,
+    /// Within [`RETRY_INTERVAL`]. The file has all services of the fleet, and a failover changes
+    /// the hosts of some many times a second.
+    Soon,
+    /// Before the node gets its answer, since it may then remove a container.
+    AtOnce,
+}
+
 /// What makes a process the proxy of its folder.
 struct Claim {
     control: UnixListener,
@@ -115,7 +127,7 @@ struct Server {
     list: Option<Arc<List>>,
     /// See [`Status::list_id`].
     list_id: Option<u64>,
-    is_saved: bool,
+    saving: Saving,
     /// The last [`Server::set_sockets`] was for this list, and nothing has failed in it.
     has_sockets: bool,
     kernel: Arc<Mutex<KernelWatch>>,
@@ -175,7 +187,7 @@ impl Server {
             lock: Arc::downgrade(&claim.lock),
             list: list.map(Arc::new),
             list_id: None,
-            is_saved: false,
+            saving: Saving::AtOnce,
             has_sockets: false,
             kernel: Arc::default(),
             folder,
@@ -261,7 +273,11 @@ impl Server {
                     self.set_list(*list).await;
                     self.confirm(stream).await;
                 }
-                Request::Amend(amendment) => match self.amend(amendment).await {
+                Request::Amend(amendment) => match self.amend(amendment) {
+                    Some(()) => self.confirm(stream).await,
+                    None => drop(in_time(control::send(&mut stream, &())).await),
+                },
+                Request::Change(changes) => match self.change(*changes).await {
                     Some(()) => self.confirm(stream).await,
                     None => drop(in_time(control::send(&mut stream, &())).await),
                 },
@@ -306,14 +322,24 @@ impl Server {
         }
     }
 
-    /// `None`: it is not about the present list.
-    async fn amend(&mut self, Amendment { of, change }: Amendment) -> Option<()> {
-        let last = &self.list.as_ref().filter(|_| self.list_id == Some(of))?.routes.services;
-        if let Some((gone, mut list)) = change {
-            list.routes.services =
-                [last.get(..gone.start)?, &list.routes.services, last.get(gone.end..)?].concat();
-            self.set_list(*list).await;
+    /// The present routes, if their list has this id.
+    fn routes_of(&self, list_id: u64) -> Option<&Routes> {
+        self.list.as_ref().filter(|_| self.list_id == Some(list_id)).map(|list| &list.routes)
+    }
+
+    /// `None`: the node must send its whole list. So does an older node after each change.
+    fn amend(&self, Amendment { of, change }: Amendment) -> Option<()> {
+        self.routes_of(of).filter(|_| change.is_none()).map(drop)
+    }
+
+    /// `None`: the changes are not those of the present list.
+    async fn change(&mut self, Changes { of, mut list, services, keeps_ingress }: Changes) -> Option<()> {
+        let last = self.routes_of(of)?;
+        list.routes.services = assemble(&last.services, services)?;
+        if keeps_ingress {
+            list.routes.ingress.clone_from(&last.ingress);
         }
+        self.set_list(list).await;
         Some(())
     }
 
@@ -356,7 +382,11 @@ impl Server {
                 }
                 None => self.set_table(&list.routes).await,
             }
-            (self.list, self.is_saved) = (Some(Arc::new(list)), false);
+            let can_wait = self.list.as_ref().is_some_and(|last| {
+                last.setup == list.setup && last.routes.differs_only_in_other_hosts(&list.routes)
+            });
+            self.saving = self.saving.max(if can_wait { Saving::Soon } else { Saving::AtOnce });
+            self.list = Some(Arc::new(list));
         }
     }
 
@@ -407,25 +437,29 @@ impl Server {
         }
         self.flows.update(&list.routes.udp_ports);
         problems.extend(self.float.set(list.routes.ingress.float, verifies).await.err());
-        if !self.is_saved {
-            // Until it is written, this proxy does not end, and no other one starts.
-            let (path, held) = (self.folder.clone(), (self.lock.upgrade(), shared.connections.token()));
-            let save = move || {
-                let _held = held;
-                // An older list would name containers that are gone.
-                folder::save(&path, &list).inspect_err(|_| folder::forget_list(&path))
-            };
-            let saved = Runtime::blocking(save).await.flatten();
-            self.is_saved = saved.is_ok();
-            let folder = self.folder.display();
-            problems
-                .extend(saved.err().map(|error| format!("the routes cannot be saved in {folder}: {error}")));
+        if self.saving == Saving::AtOnce || (self.saving == Saving::Soon && verifies) {
+            problems.extend(self.save(list).await.err());
         }
         let is_new = |it: &&String| !self.problems.contains(it) && !self.name_problems.contains(it);
         for problem in problems.iter().chain(&name_problems).filter(is_new) {
             tracing::warn!("{problem}");
         }
         (self.problems, self.name_problems) = (problems, name_problems);
+    }
+
+    /// The error is a sentence for the operator.
+    async fn save(&mut self, list: Arc<List>) -> Result<(), String> {
+        let path = self.folder.clone();
+        // Until it is written, this proxy does not end, and no other one starts.
+        let held = (self.lock.upgrade(), self.shared.connections.token());
+        let save = move || {
+            let _held = held;
+            // An older list would name containers that are gone.
+            folder::save(&path, &list).inspect_err(|_| folder::forget_list(&path))
+        };
+        let saved = Runtime::blocking(save).await.flatten();
+        self.saving = if saved.is_ok() { Saving::Done } else { Saving::AtOnce };
+        saved.map_err(|error| format!("the routes cannot be saved in {}: {error}", self.folder.display()))
     }
 
     /// Updates addresses and listeners after a change or a failure. The error is about names.
@@ -496,7 +530,7 @@ impl Server {
             list_id: self.list_id,
             conflicts: table.conflicts.clone(),
             connections: self.shared.router.connections(),
-            problems: [&table.problems[..], &self.problems].concat(),
+            problems: [&table.problems[..], &table.bridge_problems, &self.problems].concat(),
             name_problems: self.name_problems.clone(),
             forwards: self.forwarder.works(),
             broken_ways: self.shared.router.tunnel().map(|it| it.broken_ways()).unwrap_or_default(),

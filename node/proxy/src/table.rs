@@ -131,6 +131,7 @@ pub(crate) struct Table {
     /// Mistakes in the routes.
     pub(crate) conflicts: Vec<Conflict>,
     pub(crate) problems: Vec<String>,
+    pub(crate) bridge_problems: Vec<String>,
     /// By project and name.
     services: BTreeMap<String, CowBox<BTreeMap<String, Service>>>,
     pub(crate) reach: Reach,
@@ -138,6 +139,10 @@ pub(crate) struct Table {
     /// The ids of the containers that get connections or requests.
     pub(crate) containers: BTreeSet<String>,
     balancers: Vec<Subnet>,
+}
+
+fn subnet_problem(text: &str) -> Option<String> {
+    Subnet::parse(text).is_none().then(|| format!("{text:?} is no address or subnet"))
 }
 
 impl Table {
@@ -150,18 +155,8 @@ impl Table {
             );
             table.add_address(service);
         }
-        let mut subnet = |text: &str| {
-            let subnet = Subnet::parse(text);
-            table.problems.extend(subnet.is_none().then(|| format!("{text:?} is no address or subnet")));
-            subnet
-        };
-        table.balancers = routes.balancers.iter().filter_map(|text| subnet(text)).collect();
-        routes.bridges.iter().for_each(|bridge| _ = subnet(&bridge.subnet));
-        for bridge in routes.bridges.iter().filter(|bridge| bridge.uses_names) {
-            if let (IpAddr::V4(gateway), Some(subnet)) = (bridge.gateway, Subnet::parse(&bridge.subnet)) {
-                table.asking.insert(gateway, subnet);
-            }
-        }
+        table.balancers = routes.balancers.iter().filter_map(|text| Subnet::parse(text)).collect();
+        table.problems.extend(routes.balancers.iter().filter_map(|text| subnet_problem(text)));
         table.completed(routes)
     }
 
@@ -173,7 +168,7 @@ impl Table {
                 *it = Service::new(new, it.ports.clone(), it.private_ports.clone());
             }
         }
-        table.reach.set_clients(&routes.clients);
+        table.reach.set_containers(routes);
         table.completed(routes)
     }
 
@@ -183,6 +178,14 @@ impl Table {
             .iter()
             .flat_map(|it| it.backends.iter().chain(it.canary.iter().flat_map(|it| &it.backend)));
         self.containers = backends.map(|backend| backend.id.clone()).collect();
+        self.bridge_problems =
+            routes.bridges.iter().filter_map(|bridge| subnet_problem(&bridge.subnet)).collect();
+        self.asking.clear();
+        for bridge in routes.bridges.iter().filter(|bridge| bridge.uses_names) {
+            if let (IpAddr::V4(gateway), Some(subnet)) = (bridge.gateway, Subnet::parse(&bridge.subnet)) {
+                self.asking.insert(gateway, subnet);
+            }
+        }
         self.is_transparent = routes.is_transparent && self.outer_listeners().next().is_some();
         self
     }
@@ -353,7 +356,7 @@ mod tests {
         table
     }
 
-    /// The kinds 0 to 4 change only containers.
+    /// The kinds 0 to 4 change only containers and their networks.
     fn change(routes: &mut Routes, (kind, at, n): (u8, usize, u8)) {
         let (service, ip, port) = (&mut routes.services[at], IpAddr::from([10, 0, 0, n]), u16::from(n) + 1);
         let backend =
@@ -370,7 +373,14 @@ mod tests {
                     project: "p".into(),
                     service: "s".into(),
                     addresses: [("net".into(), ip)].into(),
-                }]
+                }];
+                routes.bridges = vec![crate::routes::Bridge {
+                    project: "p".into(),
+                    network: "net".into(),
+                    subnet: if n == 0 { "none".into() } else { format!("10.0.{n}.0/24") },
+                    gateway: ip,
+                    uses_names: at > 0,
+                }];
             }
             5 => service.published = vec![Published { ip: None, port, target: port, proxy_protocol: false }],
             6 => service.routes = vec![Route { port, ..Route::default() }],

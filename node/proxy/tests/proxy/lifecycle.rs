@@ -81,6 +81,16 @@ async fn the_last_list_outlasts_a_restart_but_its_containers_no_reboot() {
 }
 
 #[tokio::test]
+async fn a_change_on_other_hosts_is_saved_without_another_call() {
+    let (mut near, far) = Host::pair(&echo('a').await).await;
+    near.forward_to(&[]).await;
+    let list = near.folder.path().join("proxy.json");
+    until(async || fs::read_to_string(&list).unwrap().contains("\"nodes\":[]")).await;
+    near.forward_to(&[&far]).await;
+    until(async || fs::read_to_string(&list).unwrap().contains("\"nodes\":[2]")).await;
+}
+
+#[tokio::test]
 async fn it_does_not_end_while_it_saves_its_list() {
     let (mut near, _far) = Host::pair(&echo('a').await).await;
     // The write stalls, since the list is larger than a pipe.
