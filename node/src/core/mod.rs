@@ -6,6 +6,7 @@ pub(crate) mod lineage;
 pub(crate) mod node_store;
 pub(crate) mod observed_replica;
 pub(crate) mod packing;
+pub(crate) mod planning;
 pub(crate) mod policy;
 pub(crate) mod stored;
 pub(crate) mod turns;
@@ -17,7 +18,7 @@ use longshore_core::detector::PeerState;
 use longshore_core::machine::GroupStatus;
 use longshore_core::membership::MemberStatus;
 use longshore_core::voters::Candidate;
-use longshore_core::{FleetId, Instant, NodeId};
+use longshore_core::{FleetId, FormatLevel, Instant, NodeId};
 use longshore_model::control::ControlState;
 use longshore_model::image::ImageReference;
 use longshore_model::policy::recheck;
@@ -28,8 +29,10 @@ use longshore_raft::transport::relay::Relay;
 use longshore_raft::transport::validity::ValidFrom;
 use tokio_util::sync::CancellationToken;
 
+use self::derived::Derived;
 use self::lineage::Lineage;
 use self::packing::Packers;
+use self::planning::PlanningBasis;
 use self::policy::{ActivePolicy, PolicyCache, UnusablePolicy};
 use crate::docker::ContainerEngine;
 use crate::host::load::Loads;
@@ -68,6 +71,8 @@ pub(crate) struct Core {
     /// Start of the validity of this node's certificate.
     pub(crate) valid_from: ValidFrom,
     pub(crate) policies: PolicyCache,
+    /// Caches [`Self::planning_basis`].
+    pub(crate) planning: Derived<(u64, FormatLevel), PlanningBasis>,
     pub(crate) packers: Packers,
     pub(crate) counters: Arc<Counters>,
     pub(crate) faults: Arc<Faults>,

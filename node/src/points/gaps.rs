@@ -502,7 +502,7 @@ impl Points {
         }
 
         // What a restore would lack. That is cached until one of these versions changes.
-        let versions = StateVersions { group: state.work_version(), control: self.core.group.version() };
+        let versions = StateVersions { group: state.work_version(), control: self.core.planning_basis() };
         gaps.extend_from_slice(&self.uncovered.of(group).get(versions, || self.uncovered_in(state)));
 
         for session in state.sessions().all() {

@@ -1,5 +1,7 @@
 //! What projects would lack when they come back, in words for `longshore status`.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 pub(super) use longshore_api::overview::words::in_words;
 use longshore_model::comeback::{Lack, LackKind, Subject, Waiver, warnings};
@@ -10,6 +12,7 @@ use longshore_model::sessions::{Session, common_home};
 
 use super::Points;
 use super::way_back::WayBack;
+use crate::core::planning::PlanningBasis;
 
 /// A way in which a session's data could be lost, with the command that helps.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -22,10 +25,10 @@ pub(crate) struct Gap {
 }
 
 /// The result of [`Points::uncovered_in`] is reused until one of these versions changes.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(PartialEq)]
 pub(super) struct StateVersions {
     pub(super) group: WorkVersion,
-    pub(super) control: u64,
+    pub(super) control: Arc<PlanningBasis>,
 }
 
 impl Points {

@@ -17,11 +17,13 @@ use longshore_model::partition::{PartitionState, WorkVersion};
 use longshore_model::projects::*;
 use parking_lot::Mutex;
 
+use super::company::Company;
 use super::pacing::{Pacing, led_work, until_new_work};
 use super::publisher::Publisher;
 use super::{LOOKS_AT_ONCE, Outages, Projects, node_of_copy};
 use crate::containers::operations::{Offer, Pool};
 use crate::core::credentials::keep_sealed;
+use crate::core::planning::PlanningBasis;
 use crate::fleet::presence::NodeOutage;
 use crate::fleet::ring::PartitionReplica;
 
@@ -41,13 +43,13 @@ const SLEEP_MAX: Duration = Duration::from_secs(10);
 /// when the plan was made.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(2);
 
-/// What plans depend on outside their groups.
+/// What all plans depend on outside their groups.
 #[derive(Default, PartialEq, Eq)]
 struct FleetView {
-    control_version: u64,
+    /// `None` before the first pass.
+    control: Option<Arc<PlanningBasis>>,
     outages: Outages,
     silent: Vec<NodeId>,
-    neighbours: Arc<Neighbourhood>,
 }
 
 /// What a plan was made from. While this stays the same, a new plan would be the same.
@@ -70,8 +72,9 @@ struct LedGroup {
 enum Activity {
     /// A task works on the project.
     Running,
-    /// The project has nothing to do while `inputs` stays the same, and before `until`.
-    Idle { inputs: PlanInputs, until: Option<Instant> },
+    /// The project has nothing to do while `inputs` and `company` stay the same, and before
+    /// `until`.
+    Idle { inputs: PlanInputs, company: Company, until: Option<Instant> },
 }
 
 type Activities = Arc<Mutex<BTreeMap<SessionId, Activity>>>;
@@ -80,6 +83,7 @@ type Activities = Arc<Mutex<BTreeMap<SessionId, Activity>>>;
 /// `until`. A pass then need not look at each project.
 struct AllIdle {
     inputs: BTreeMap<GroupId, PlanInputs>,
+    neighbours: Arc<Neighbourhood>,
     until: Option<Instant>,
 }
 
@@ -102,12 +106,14 @@ struct Memory {
     fleet: Arc<FleetView>,
     /// Counts the changes of `fleet`.
     fleet_changes: u64,
+    neighbours: Arc<Neighbourhood>,
     all_idle: Option<AllIdle>,
 }
 
 impl Activity {
-    fn is_idle_at(&self, present: PlanInputs) -> bool {
-        matches!(self, Self::Idle { inputs, until } if *inputs == present && is_before(*until))
+    fn is_idle_at(&self, present: PlanInputs, neighbours: &Arc<Neighbourhood>) -> bool {
+        let Self::Idle { inputs, company, until } = self else { return false };
+        *inputs == present && is_before(*until) && company.is_same_in(neighbours)
     }
 
     fn idle_until(&self) -> Option<Instant> {
@@ -119,8 +125,8 @@ impl Activity {
 }
 
 impl AllIdle {
-    fn still_holds(&self, groups: &[LedGroup]) -> bool {
-        self.inputs == inputs_of(groups) && is_before(self.until)
+    fn still_holds(&self, groups: &[LedGroup], neighbours: &Arc<Neighbourhood>) -> bool {
+        self.inputs == inputs_of(groups) && self.neighbours == *neighbours && is_before(self.until)
     }
 }
 
@@ -170,7 +176,7 @@ impl Projects {
     fn pass(self: &Arc<Self>, memory: &mut Memory) -> Duration {
         let core = &self.parts.core;
         let outages = self.find_outages();
-        let control_version = core.group.version();
+        let control = Some(core.planning_basis());
         let (mut alive, silent): (Vec<_>, Vec<_>) =
             self.member_ids().into_iter().partition(|node| core.peer_state(*node) == PeerState::Alive);
         alive.sort_unstable();
@@ -179,12 +185,13 @@ impl Projects {
         // The fleet may give up a silent host at any moment, so passes come often until it has.
         let may_lose_a_host = silent.iter().any(|node| outages.get(node) != Some(&NodeOutage::Gone));
 
-        let fleet = Arc::new(FleetView { control_version, outages, silent, neighbours: self.neighbours() });
+        let fleet = Arc::new(FleetView { control, outages, silent });
         if fleet != memory.fleet {
             // This makes the last plans of all idle projects out of date.
             memory.fleet_changes += 1;
         }
         memory.fleet = fleet;
+        memory.neighbours = self.neighbours();
 
         let mut led = self.parts.replicas.led();
         led.retain(|(_, replica)| has_had_projects(replica));
@@ -201,7 +208,8 @@ impl Projects {
         }
 
         // While nothing has changed since all projects were idle, none needs a look.
-        let is_still_idle = memory.all_idle.as_ref().is_some_and(|idle| idle.still_holds(&groups));
+        let is_still_idle =
+            memory.all_idle.as_ref().is_some_and(|idle| idle.still_holds(&groups, &memory.neighbours));
         if !is_still_idle {
             memory.all_idle = self.start_tasks(&groups, memory);
         }
@@ -221,7 +229,10 @@ impl Projects {
             let mut names = self.projects_to_drive(&group.replica);
             all_names.extend(names.clone());
             names.retain(|name| {
-                !activities.lock().get(name).is_some_and(|known| known.is_idle_at(group.inputs))
+                !activities
+                    .lock()
+                    .get(name)
+                    .is_some_and(|known| known.is_idle_at(group.inputs, &memory.neighbours))
             });
             is_busy |= !names.is_empty();
 
@@ -243,7 +254,7 @@ impl Projects {
             return None;
         }
         let until = activities.values().filter_map(Activity::idle_until).min();
-        Some(AllIdle { inputs: inputs_of(groups), until })
+        Some(AllIdle { inputs: inputs_of(groups), neighbours: Arc::clone(&memory.neighbours), until })
     }
 
     /// The projects of a group, except those that a rebuild of the fleet keeps from starting.
@@ -261,12 +272,20 @@ impl Projects {
         let inputs = group.inputs;
         let activities = Arc::clone(&memory.activities);
         let fleet = Arc::clone(&memory.fleet);
+        let neighbours = Arc::clone(&memory.neighbours);
         let hurry = Arc::clone(&memory.pacing.hurry);
 
         Runtime::run_task("advance a project", async move {
-            let progress = Box::pin(this.advance(&replica, &name, &hosts, &fleet.outages)).await;
+            let info = read_project(&replica, &name);
+            let company = Company::of(info.as_ref().and_then(|info| info.project.neighbour()), &neighbours);
+            let progress = match &info {
+                Some(info) => Box::pin(this.advance(&replica, info, &hosts, &fleet.outages)).await,
+                None => Progress::Idle { until: None },
+            };
             match progress {
-                Progress::Idle { until } => activities.lock().insert(name, Activity::Idle { inputs, until }),
+                Progress::Idle { until } => {
+                    activities.lock().insert(name, Activity::Idle { inputs, company, until })
+                }
                 // Without an entry, the project is planned again in the next pass.
                 Progress::Waits | Progress::CanGoOn => activities.lock().remove(&name),
             };
@@ -280,15 +299,14 @@ impl Projects {
     async fn advance(
         &self,
         replica: &PartitionReplica,
-        name: &SessionId,
+        info: &ProjectInfo,
         hosts: &Hosts,
         outages: &Outages,
     ) -> Progress {
-        let Some(info) = read_project(replica, name) else { return Progress::Idle { until: None } };
         let planned_at = Instant::now();
         // Planning asks hosts about their containers, but only until it has found a step to take.
         let mut host_answers = BTreeMap::new();
-        let plan = self.plan(&info, hosts, &mut host_answers, |plan| !plan.steps.is_empty()).await;
+        let plan = self.plan(info, hosts, &mut host_answers, |plan| !plan.steps.is_empty()).await;
 
         // Hosts fetch images and files while the rest of the plan is carried out.
         let mut requests = Vec::new();
@@ -300,7 +318,7 @@ impl Projects {
         // `count` only drives the requests to their end.
         let preparing = stream::iter(requests).buffer_unordered(LOOKS_AT_ONCE).count();
         let (_, progress) =
-            join(preparing, self.carry_out(replica, &info, plan, planned_at, hosts, outages)).await;
+            join(preparing, self.carry_out(replica, info, plan, planned_at, hosts, outages)).await;
         progress
     }
 

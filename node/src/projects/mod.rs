@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | [`controller`] | the leader of a group | proposes the steps of each project's plan |
 //! | [`pacing`] | the same | when the controller looks next |
+//! | [`company`] | the same | whether changes of other projects can change a plan |
 //! | [`data`] | the same | lets hosts report writes before a step |
 //! | [`surveyor`] | the same | asks hosts about the absolute paths of projects |
 //! | [`signs_of_life`] | nodes with a replica | whether the host of a silent node lives |
@@ -22,6 +23,7 @@
 mod calls;
 mod clock;
 mod common_failures;
+mod company;
 mod controller;
 mod data;
 mod log_copies;

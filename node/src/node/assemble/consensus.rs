@@ -306,6 +306,7 @@ impl<'a> Connection<'a, '_> {
             started: Instant::now(),
             valid_from: identity.valid_from().map_err(|e| NodeError::Fatal(e.to_string()))?,
             policies: PolicyCache::default(),
+            planning: Default::default(),
             packers: Default::default(),
             counters,
             faults: Arc::default(),
