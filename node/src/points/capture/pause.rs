@@ -91,7 +91,7 @@ impl Capture<'_> {
     }
 
     /// Estimates how long it takes to list the files, and to read the changed ones at the last
-    /// round's rate. If the containers may not pause for so long, returns a message for the user.
+    /// round's rate. Returns a message for the user if that exceeds the pause's limit.
     /// `None`: try the pause.
     async fn why_no_pause(&mut self) -> Result<Option<String>, Failure> {
         // There is no rate if no round was long enough to measure it.
