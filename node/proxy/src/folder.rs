@@ -15,6 +15,16 @@ const LOCK: &str = "proxy.lock";
 const LIST: &str = "proxy.json";
 const NEW_LIST: &str = "proxy.json.new";
 
+/// When the list must be saved.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Saving {
+    Done,
+    /// Within a second. The file has all services, and a failover changes it many times a second.
+    Soon,
+    /// Before the node gets its answer, since it may then remove a container.
+    AtOnce,
+}
+
 #[derive(Serialize, Deserialize)]
 struct Saved<L> {
     boot_id: String,

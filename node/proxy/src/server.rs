@@ -23,6 +23,7 @@ use crate::error::Error;
 use crate::firewall::PortRules;
 use crate::float::FloatingAddress;
 use crate::flows::Flows;
+use crate::folder::Saving;
 use crate::forwarder::Forwarder;
 use crate::handover::{self, Inheritance, Predecessor, Role};
 use crate::listeners::Listeners;
@@ -100,17 +101,6 @@ async fn acquire(path: &Path) -> Result<Inheritance, Error> {
             Err(_) => Runtime::sleep(START_PAUSE).await,
         }
     }
-}
-
-/// When the list must be saved.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Saving {
-    Done,
-    /// Within [`RETRY_INTERVAL`]. The file has all services of the fleet, and a failover changes
-    /// the hosts of some many times a second.
-    Soon,
-    /// Before the node gets its answer, since it may then remove a container.
-    AtOnce,
 }
 
 /// What makes a process the proxy of its folder.
@@ -273,14 +263,15 @@ impl Server {
                     self.set_list(*list).await;
                     self.confirm(stream).await;
                 }
-                Request::Amend(amendment) => match self.amend(amendment) {
-                    Some(()) => self.confirm(stream).await,
-                    None => drop(in_time(control::send(&mut stream, &())).await),
-                },
-                Request::Change(changes) => match self.change(*changes).await {
-                    Some(()) => self.confirm(stream).await,
-                    None => drop(in_time(control::send(&mut stream, &())).await),
-                },
+                Request::Amend(Amendment { of, change }) => {
+                    // Only an older node sends a change in this form. It then sends its whole list.
+                    let is_current = change.is_none() && self.list_id == Some(of);
+                    self.confirm_if(is_current, stream).await;
+                }
+                Request::Change(changes) => {
+                    let is_applied = self.change(*changes).await.is_some();
+                    self.confirm_if(is_applied, stream).await;
+                }
                 Request::PortUser(port) => Runtime::run_task("find the user of a port", async move {
                     let user = Runtime::blocking(move || port_user(port)).await.unwrap_or_default();
                     let _ = in_time(control::send(&mut stream, &user)).await;
@@ -322,19 +313,21 @@ impl Server {
         }
     }
 
-    /// The present routes, if their list has this id.
-    fn routes_of(&self, list_id: u64) -> Option<&Routes> {
-        self.list.as_ref().filter(|_| self.list_id == Some(list_id)).map(|list| &list.routes)
-    }
-
-    /// `None`: the node must send its whole list. So does an older node after each change.
-    fn amend(&self, Amendment { of, change }: Amendment) -> Option<()> {
-        self.routes_of(of).filter(|_| change.is_none()).map(drop)
+    /// The answer `null` makes the node send its whole list.
+    async fn confirm_if(&mut self, has_the_list: bool, mut caller: UnixStream) {
+        if has_the_list {
+            self.confirm(caller).await;
+        } else {
+            let _ = in_time(control::send(&mut caller, &())).await;
+        }
     }
 
     /// `None`: the changes are not those of the present list.
     async fn change(&mut self, Changes { of, mut list, services, keeps_ingress }: Changes) -> Option<()> {
-        let last = self.routes_of(of)?;
+        if self.list_id != Some(of) {
+            return None;
+        }
+        let last = &self.list.as_ref()?.routes;
         list.routes.services = assemble(&last.services, services)?;
         if keeps_ingress {
             list.routes.ingress.clone_from(&last.ingress);
