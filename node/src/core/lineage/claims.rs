@@ -14,9 +14,14 @@ use longshore_raft::transport::ClaimError;
 use super::Lineage;
 use crate::wire;
 
-/// How long a start waits for replies to its claims. A peer that replies later still decides before
-/// the two connect. The wait covers the case that two copies of a folder start together.
-const ENTRY_TIMEOUT: Duration = Duration::from_millis(150);
+/// The shortest wait of a start for replies to its claims. A peer that replies later still decides
+/// before the two connect. But if two copies of a folder start together and neither waits, each can
+/// connect to another peer, and then both are refused.
+const ENTRY_TIMEOUT_MIN: Duration = Duration::from_millis(150);
+/// The wait for the first reply.
+const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The other peers get this many times as long as the first reply took.
+const SLOWEST_TO_FASTEST: u32 = 4;
 /// Time limit of the claim at one peer.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of peers that are asked at the same time.
@@ -101,11 +106,18 @@ impl Lineage {
     }
 
     async fn claim_at_all_peers(&self) -> Result<(), Refused> {
-        let deadline = Instant::now() + ENTRY_TIMEOUT;
+        let began = Instant::now();
+        let mut deadline = None;
         let claims = self.register.addresses().into_iter().map(|(node, at)| self.claim_once(Some(node), at));
         let mut answers = stream::iter(claims).buffer_unordered(CLAIMS_AT_A_TIME);
         let mut rivals = Vec::new();
-        while let Ok(Some(answer)) = Runtime::timeout_at(deadline, answers.next()).await {
+        while let Ok(Some(answer)) =
+            Runtime::timeout_at(deadline.unwrap_or(began + FIRST_REPLY_TIMEOUT), answers.next()).await
+        {
+            // `Ok(false)` can also be an error of the transport, which says nothing about speed.
+            if answer != Ok(false) {
+                deadline.get_or_insert(began + ENTRY_TIMEOUT_MIN.max(began.elapsed() * SLOWEST_TO_FASTEST));
+            }
             match answer {
                 Ok(_) => {}
                 Err(Refused { by, why: Refusal::Rival(_), .. }) => rivals.push(by),
@@ -188,5 +200,84 @@ impl Lineage {
                 Ok(false)
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use longshore_core::lineage::Start;
+    use longshore_raft::transport::{BoxFuture, Lane, Transport, TransportError, TransportRef};
+    use longshore_storage::log::MemLog;
+
+    use super::*;
+
+    const ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 7400);
+
+    /// Node 2 agrees, and node 3 knows a rival that wins. Each replies after its delay.
+    struct SlowPeers([Duration; 2]);
+
+    impl Transport for SlowPeers {
+        fn claim(
+            &self,
+            to: Option<NodeId>,
+            _: SocketAddr,
+            _: Bytes,
+            _: Duration,
+        ) -> BoxFuture<Result<(NodeId, Bytes), ClaimError>> {
+            let peer = to.unwrap();
+            let rival = Refusal::Rival(Start { number: 1, id: u64::MAX });
+            let (delay, reply) = match peer {
+                NodeId(2) => (self.0[0], ClaimReply::Agreed { others: Vec::new() }),
+                _ => (self.0[1], ClaimReply::Refused { why: rival, seen_at: None }),
+            };
+            Box::pin(async move {
+                Runtime::sleep(delay).await;
+                Ok((peer, wire::encode_reply(&reply)))
+            })
+        }
+
+        fn request(
+            &self,
+            _: NodeId,
+            _: Lane,
+            _: Bytes,
+            _: Duration,
+        ) -> BoxFuture<Result<Bytes, TransportError>> {
+            unreachable!("a start only claims")
+        }
+
+        fn cancel_pending(&self, _: NodeId) {}
+
+        fn set_peers(&self, _: Vec<(NodeId, SocketAddr)>, _: Vec<NodeId>) {}
+
+        fn local_addr(&self) -> SocketAddr {
+            ADDRESS
+        }
+
+        fn close(&self) -> BoxFuture<()> {
+            Box::pin(async {})
+        }
+    }
+
+    /// Whether the start hears of its rival, and for how many milliseconds it waits.
+    async fn start_with(delays_ms: [u64; 2]) -> (bool, u128) {
+        let lineage = Lineage::begin(NodeId(1), 1, ADDRESS, Arc::new(MemLog::new())).await.unwrap();
+        lineage.update_members(&[(NodeId(2), ADDRESS), (NodeId(3), ADDRESS)], &[]);
+        let transport: TransportRef = Arc::new(SlowPeers(delays_ms.map(Duration::from_millis)));
+        lineage.set_transport(&transport);
+        let began = Instant::now();
+        (lineage.claim_start().await.is_err(), began.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn start_on_a_busy_machine_hears_of_its_rival() {
+        assert!(start_with([300, 700]).await.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn start_waits_only_briefly_for_dead_peers() {
+        assert_eq!(start_with([10, 60_000]).await, (false, 150));
+        assert_eq!(start_with([60_000, 60_000]).await, (false, 1_000));
     }
 }
