@@ -1,5 +1,8 @@
 //! The proxy process: starts, follows the node's calls, and ends with its last connection.
 
+mod list;
+mod reconcile;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -16,9 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::addresses::Addresses;
 use crate::certificates::Certificates;
-use crate::changes::assemble;
 use crate::connection::Shared;
-use crate::control::{self, Amendment, Changes, List, Request, in_time};
+use crate::control::{self, Amendment, List, Request, in_time};
 use crate::error::Error;
 use crate::firewall::PortRules;
 use crate::float::FloatingAddress;
@@ -28,12 +30,11 @@ use crate::forwarder::Forwarder;
 use crate::handover::{self, Inheritance, Predecessor, Role};
 use crate::listeners::Listeners;
 use crate::port_users::port_user;
-use crate::redirects::{self, Redirects};
+use crate::redirects::Redirects;
 use crate::replies::Replies;
-use crate::routes::{Forwarding, Routes, Status};
-use crate::sites::Sites;
+use crate::routes::{Forwarding, Status};
 use crate::sockets::ACCEPT_PAUSE;
-use crate::table::{Bind, DNS_PORT, SIDE_PORT, Table};
+use crate::table::Table;
 use crate::udp::{DnsSockets, TunnelSocket};
 use crate::watch::KernelWatch;
 use crate::web::WebStatus;
@@ -322,20 +323,6 @@ impl Server {
         }
     }
 
-    /// `None`: the changes are not those of the present list.
-    async fn change(&mut self, Changes { of, mut list, services, keeps_ingress }: Changes) -> Option<()> {
-        if self.list_id != Some(of) {
-            return None;
-        }
-        let last = &self.list.as_ref()?.routes;
-        list.routes.services = assemble(&last.services, services)?;
-        if keeps_ingress {
-            list.routes.ingress.clone_from(&last.ingress);
-        }
-        self.set_list(list).await;
-        Some(())
-    }
-
     async fn confirm(&mut self, mut caller: UnixStream) {
         self.reconcile(false).await;
         let status = self.status().await;
@@ -352,167 +339,6 @@ impl Server {
             control::send(&mut stream, &self.status().await).await?;
         }
         Ok(())
-    }
-
-    async fn set_list(&mut self, mut list: List) {
-        if let Some(last) = self.list.as_ref().filter(|_| list.routes.keeps_forwarding) {
-            list.routes.forwarding.clone_from(&last.routes.forwarding);
-            list.routes.default_ip = last.routes.default_ip;
-        }
-        self.list.iter().for_each(|last| list.routes.ingress.prefer(&last.routes.ingress));
-        self.list_id = Some(Runtime::random_u64());
-        if self.list.as_deref() != Some(&list) {
-            // Peers first: the new table wakes connections that ask for them.
-            self.tunnel.set_peers(&list);
-            match self.list.clone().filter(|last| last.routes.differs_only_in_containers(&list.routes)) {
-                Some(last) => {
-                    self.use_table(
-                        self.shared.router.table().with_containers(&last.routes, &list.routes),
-                        &list.routes,
-                    )
-                    .await;
-                    self.has_sockets &= last.routes.forwarding == list.routes.forwarding;
-                }
-                None => self.set_table(&list.routes).await,
-            }
-            let can_wait = self.list.as_ref().is_some_and(|last| {
-                last.setup == list.setup && last.routes.differs_only_in_other_hosts(&list.routes)
-            });
-            self.saving = self.saving.max(if can_wait { Saving::Soon } else { Saving::AtOnce });
-            self.list = Some(Arc::new(list));
-        }
-    }
-
-    async fn set_table(&mut self, routes: &Routes) {
-        let mut table = Table::new(routes);
-        table.add_sites(Sites::new(routes, &self.shared.router.table().sites));
-        self.use_table(table, routes).await;
-        self.has_sockets = false;
-    }
-
-    /// The rules for the replies come first, so that no connection hides its client meanwhile.
-    async fn use_table(&mut self, mut table: Table, routes: &Routes) {
-        let failure = self.replies.keep(table.is_transparent, false).await.err();
-        table.is_transparent &= failure.is_none();
-        let is_off = || (!routes.is_transparent).then(|| "the setting `proxy.transparent` is off".to_owned());
-        self.hides_clients = failure.or_else(is_off);
-        self.shared.router.set_table(table);
-    }
-
-    /// Makes sockets, addresses and the saved list match the list. `verifies`: also looks whether
-    /// another program has removed rules or addresses.
-    async fn reconcile(&mut self, verifies: bool) {
-        let Some(list) = self.list.clone() else { return };
-        let (shared, table) = (self.shared.clone(), self.shared.router.table());
-        if verifies {
-            let is_wanted =
-                table.is_transparent || (list.routes.is_transparent && self.hides_clients.is_some());
-            let works = self.replies.keep(is_wanted, true).await.is_ok() && is_wanted;
-            if works != table.is_transparent {
-                self.set_table(&list.routes).await;
-            }
-        }
-        let mut problems = Vec::from_iter(self.tunnel.update(&list, &shared).await.err());
-        problems.extend(shared.mirrors.update(&list.routes.mirrors));
-        let forwarded = self.forwarder.works();
-        problems.extend(self.forwarder.set(&list.routes.forwarding, verifies).await.err());
-        self.has_sockets &= forwarded == self.forwarder.works();
-        problems.extend(self.addresses.collision(&table.addresses).await);
-        self.certificates.serve(&list.routes.ingress.certificates, &shared.http.tls).await;
-        problems.extend(self.certificates.problem.clone());
-        let (has_names, mut name_problems) = (!table.addresses.is_empty(), Vec::new());
-        if has_names {
-            name_problems.extend(shared.resolver.set_upstreams(&list.setup.upstreams).err());
-        }
-        match self.set_sockets(&list.routes, &table, verifies).await {
-            Ok(()) => name_problems.extend(has_names.then(|| shared.firewall.review(&table)).flatten()),
-            Err(problem) => name_problems.push(problem),
-        }
-        self.flows.update(&list.routes.udp_ports);
-        problems.extend(self.float.set(list.routes.ingress.float, verifies).await.err());
-        if self.saving == Saving::AtOnce || (self.saving == Saving::Soon && verifies) {
-            problems.extend(self.save(list).await.err());
-        }
-        let is_new = |it: &&String| !self.problems.contains(it) && !self.name_problems.contains(it);
-        for problem in problems.iter().chain(&name_problems).filter(is_new) {
-            tracing::warn!("{problem}");
-        }
-        (self.problems, self.name_problems) = (problems, name_problems);
-    }
-
-    /// The error is a sentence for the operator.
-    async fn save(&mut self, list: Arc<List>) -> Result<(), String> {
-        let path = self.folder.clone();
-        // Until it is written, this proxy does not end, and no other one starts.
-        let held = (self.lock.upgrade(), self.shared.connections.token());
-        let save = move || {
-            let _held = held;
-            // An older list would name containers that are gone.
-            folder::save(&path, &list).inspect_err(|_| folder::forget_list(&path))
-        };
-        let saved = Runtime::blocking(save).await.flatten();
-        self.saving = if saved.is_ok() { Saving::Done } else { Saving::AtOnce };
-        saved.map_err(|error| format!("the routes cannot be saved in {}: {error}", self.folder.display()))
-    }
-
-    /// Updates addresses and listeners after a change or a failure. The error is about names.
-    async fn set_sockets(&mut self, routes: &Routes, table: &Table, verifies: bool) -> Result<(), String> {
-        let kernel = Arc::clone(&self.kernel);
-        let verifies =
-            verifies && Runtime::blocking(move || kernel.lock().has_changed()).await.unwrap_or(true);
-        if verifies {
-            self.addresses.verify().await;
-        } else if self.has_sockets {
-            return Ok(());
-        }
-        // Without its rules, a stable address would lead to the host's own programs.
-        let stable = routes.forwarding.served().filter(|_| self.forwarder.works());
-        let wanted = table.addresses.iter().copied().chain(stable).collect();
-        let mut served = self.addresses.set(&wanted).await;
-        let mut binds: BTreeSet<Bind> = table.published().map(|(bind, _)| bind).collect();
-        self.listeners.open(&binds, table, &self.shared).await;
-        if table.addresses.is_empty() {
-            self.redirects.set(BTreeSet::new(), false).await;
-            self.dns.retain(None).await;
-        } else if served.is_ok() {
-            let inner;
-            (inner, served) = self.serve_names(routes, table, verifies).await;
-            binds.extend(inner);
-        } else {
-            // The addresses that exist are still served.
-            binds.extend(table.inner_listeners().flat_map(|bind| [bind, Bind { port: SIDE_PORT, ..bind }]));
-        }
-        let lacks_side_port = routes.frees_ports && !self.redirects.has_failed() && self.redirects.is_empty();
-        self.has_sockets = served.is_ok() && !self.listeners.lacks_some() && !lacks_side_port;
-        self.listeners.retain(&binds).await;
-        served
-    }
-
-    /// Listens on the service addresses: on the side port if the kernel can lead connections there,
-    /// else on the ports themselves. Returns these listeners, and whether DNS is served.
-    async fn serve_names(
-        &mut self,
-        routes: &Routes,
-        table: &Table,
-        verifies: bool,
-    ) -> (BTreeSet<Bind>, Result<(), String>) {
-        if routes.frees_ports && !self.redirects.has_failed() {
-            let binds = table.inner_listeners().map(|bind| Bind { port: SIDE_PORT, ..bind }).collect();
-            self.listeners.open(&binds, table, &self.shared).await;
-            if self.listeners.has_all(&binds) && self.dns.open(SIDE_PORT, &self.shared).await.is_ok() {
-                self.redirects.set(redirects::wanted(table, &routes.forwarding), verifies).await;
-                if !self.redirects.has_failed() {
-                    self.dns.retain(Some(SIDE_PORT)).await;
-                    return (binds, Ok(()));
-                }
-            }
-        }
-        let binds = table.inner_listeners().collect();
-        self.listeners.open(&binds, table, &self.shared).await;
-        let dns = self.dns.open(DNS_PORT, &self.shared).await;
-        self.redirects.set(BTreeSet::new(), false).await;
-        self.dns.retain(Some(DNS_PORT)).await;
-        (binds, dns)
     }
 
     async fn status(&mut self) -> Status {
