@@ -115,7 +115,7 @@ fn for_proxy(state: &ControlState, project: &str, route: &Route, all: &[&Project
 
 impl Hosting {
     pub(crate) fn routed_names(&self) -> Arc<BTreeMap<String, RoutedName>> {
-        self.front.names.get([self.routes_version(), self.ingress_edits()], || self.find_names())
+        self.front.names.get([self.table.sites_version(), self.ingress_edits()], || self.find_names())
     }
 
     /// Counts the changes of owners, certificates and settings.
@@ -124,21 +124,18 @@ impl Hosting {
     }
 
     fn find_names(&self) -> BTreeMap<String, RoutedName> {
-        let (groups, mut names) = (self.table.groups(), BTreeMap::new());
-        let services = groups
-            .iter()
-            .flat_map(|it| &it.projects)
-            .flat_map(|it| it.services.iter().map(|service| (&it.name, service)));
+        let groups = self.table.groups();
+        let mut names = BTreeMap::new();
         self.parts.core.group.with_state(|state| {
-            for (project, service) in services {
-                let own = service.web.routes.iter().filter(|route| route.options.lender.is_none());
-                for route in own.filter(|route| state.ingress.may_serve(project, &route.domain)) {
-                    let new =
-                        || RoutedName { project: project.clone(), services: BTreeSet::new(), tls: Tls::Off };
-                    let name = names.entry(route.domain.clone()).or_insert_with(new);
-                    name.services.insert(service.name.clone());
-                    name.tls = name.tls.max(route.tls);
+            for (project, service, route) in groups.iter().flat_map(|group| group.sites()) {
+                if route.options.lender.is_some() || !state.ingress.may_serve(project, &route.domain) {
+                    continue;
                 }
+                let new =
+                    || RoutedName { project: project.clone(), services: BTreeSet::new(), tls: Tls::Off };
+                let name = names.entry(route.domain.clone()).or_insert_with(new);
+                name.services.insert(service.clone());
+                name.tls = name.tls.max(route.tls);
             }
         });
         names

@@ -11,6 +11,7 @@ use bincode::{Decode, Encode};
 use longshore_core::CowBox;
 use longshore_core::machine::LogTime;
 use longshore_core::{GroupId, NodeId, Runtime};
+use longshore_model::ingress::Route;
 use longshore_model::operations::SubOperationId;
 use longshore_model::projects::{CacheRoute, Neighbourhood, ProjectRoutes};
 use parking_lot::Mutex;
@@ -31,11 +32,24 @@ pub(crate) struct GroupRoutes {
     pub(crate) projects: Vec<CowBox<ProjectRoutes>>,
 }
 
+impl GroupRoutes {
+    /// Each route by host name, after the names of its project and its service.
+    pub(super) fn sites(&self) -> impl Iterator<Item = (&String, &String, &Route)> {
+        self.projects.iter().flat_map(|project| {
+            project.services.iter().flat_map(|service| {
+                service.web.routes.iter().map(|route| (&project.name, &service.name, route))
+            })
+        })
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Table {
     groups: Mutex<BTreeMap<GroupId, Arc<GroupRoutes>>>,
     /// Rises after each change.
     version: AtomicU64,
+    /// Rises only if a route by host name has changed.
+    sites_version: AtomicU64,
     neighbours: Derived<u64, Neighbourhood>,
     /// What this process has stored. Held while it stores more.
     saved: tokio::sync::Mutex<BTreeMap<GroupId, Arc<GroupRoutes>>>,
@@ -44,6 +58,10 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn groups(&self) -> Vec<Arc<GroupRoutes>> {
         self.groups.lock().values().cloned().collect()
+    }
+
+    pub(super) fn sites_version(&self) -> u64 {
+        self.sites_version.load(Ordering::SeqCst)
     }
 
     /// Whether this node has ever had routes.
@@ -66,7 +84,9 @@ impl Table {
             }
             // A new leader sends the same again, and so does one that has suspected this node.
             let differs = groups.get(&routes.group).is_none_or(|known| known.projects != routes.projects);
+            let same_sites = groups.get(&routes.group).is_some_and(|known| known.sites().eq(routes.sites()));
             groups.insert(routes.group, Arc::new(routes));
+            self.sites_version.fetch_add((!same_sites).into(), Ordering::SeqCst);
             self.version.fetch_add(differs.into(), Ordering::SeqCst);
         }
         is_new
@@ -184,6 +204,8 @@ impl Hosting {
 
 #[cfg(test)]
 mod tests {
+    use longshore_model::projects::ServiceRoutes;
+
     use super::*;
 
     #[test]
@@ -195,5 +217,36 @@ mod tests {
         });
         assert_eq!([1, 3, 2].map(|ms| table.insert(at(ms))), [true, true, false]);
         assert_eq!(table.version.load(Ordering::SeqCst), 1);
+    }
+
+    #[test]
+    fn names_are_listed_again_after_a_new_domain_but_not_after_a_new_port() {
+        let table = Table::default();
+        let versions_after = |domain: &str, port| {
+            let mut web = ServiceRoutes {
+                name: "web".to_owned(),
+                aliases: BTreeSet::new(),
+                site: None.into(),
+                walls: Default::default(),
+                web: Default::default(),
+                cache: None.into(),
+                address: None,
+                published: Vec::new(),
+                exposed: vec![port],
+                admitted: Vec::new(),
+            };
+            web.web.routes.push(Route { domain: domain.to_owned(), ..Route::default() });
+            let shop =
+                ProjectRoutes { name: "shop".to_owned(), services: vec![web], networks: BTreeSet::new() };
+            table.insert(GroupRoutes {
+                group: GroupId(1),
+                age: (0, LogTime(1)),
+                projects: vec![shop.into()],
+            });
+            [table.version.load(Ordering::SeqCst), table.sites_version()]
+        };
+        assert_eq!(versions_after("a.test", 80), [1, 1]);
+        assert_eq!(versions_after("a.test", 81), [2, 1]);
+        assert_eq!(versions_after("b.test", 81), [3, 2]);
     }
 }
