@@ -83,7 +83,7 @@ pub(crate) struct Changes {
     pub(crate) keeps_ingress: bool,
 }
 
-/// Confirms an earlier list. Nodes before release 0.30.1 also send their changes in this form.
+/// Confirms an earlier list. Nodes before release 0.31.0 also send their changes in this form.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Amendment {
     /// The `list_id` of that one.
@@ -111,7 +111,7 @@ pub(crate) enum Request {
     Store(BTreeMap<String, String>),
     /// Answered with a status, or with `null` if the proxy has another list. Since release 0.24.0.
     Amend(Amendment),
-    /// Answered like `Amend`. Since release 0.30.1.
+    /// Answered like `Amend`. Since release 0.31.0.
     Change(Box<Changes>),
 }
 

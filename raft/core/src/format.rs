@@ -13,10 +13,10 @@ use bincode::{Decode, Encode};
 pub struct FormatLevel(u32);
 
 /// The first release that supports each level, starting with level 1.
-const RELEASES: [&str; 30] = [
+const RELEASES: [&str; 31] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0",
     "0.12.0", "0.13.0", "0.14.0", "0.15.0", "0.16.0", "0.17.0", "0.18.0", "0.19.0", "0.20.0", "0.21.0",
-    "0.22.0", "0.23.0", "0.24.0", "0.25.0", "0.26.0", "0.27.0", "0.28.0", "0.29.0", "0.30.0",
+    "0.22.0", "0.23.0", "0.24.0", "0.25.0", "0.26.0", "0.27.0", "0.28.0", "0.29.0", "0.30.0", "0.31.0",
 ];
 
 impl FormatLevel {
@@ -82,6 +82,8 @@ impl FormatLevel {
     pub const V0_29: Self = Self(29);
     /// Adds mirrored volumes.
     pub const V0_30: Self = Self(30);
+    /// Adds the reads with which a deploy leaves out unrelated projects.
+    pub const V0_31: Self = Self(31);
     /// The highest level that this program supports.
     pub const LATEST: Self = Self(RELEASES.len() as u32);
 
@@ -203,7 +205,8 @@ mod tests {
             ("0.27.0", FormatLevel::V0_27),
             ("0.28.0", FormatLevel::V0_28),
             ("0.29.0", FormatLevel::V0_29),
-            ("0.30.0", FormatLevel::LATEST),
+            ("0.30.1", FormatLevel::V0_30),
+            ("0.31.0", FormatLevel::LATEST),
             ("7.0.1+build.5", FormatLevel::LATEST),
             ("", FormatLevel::V0_1),
             ("what?", FormatLevel::V0_1),
