@@ -8,11 +8,12 @@ import statistics
 import time
 from collections.abc import Callable
 from functools import partial
+from typing import Literal
 
 from checks import eventually, same
 from hosts import require, seconds
 from image_hosts import EACH_ENGINE, ImageHosts, at_once, image_hosts, service
-from layers import COMMAND, MIB, Image, Layer, data_layer, shell_layer
+from layers import COMMAND, MIB, Image, Layer, data_layer, shell_layer, version_layer
 from parts import PartOptions, peak_mib, report, run_parts
 from ratios import record
 
@@ -28,6 +29,9 @@ LONG_S = 1800
 # The images below one changed line, by their names in the results.
 BASE_MIB = {"400 MB": 382, "2 GB": 1907}
 LINE_ROUNDS = 7
+
+# Where the image with the changed line comes from.
+Source = Literal["a host", "a laptop", "a registry"]
 
 
 class Options(PartOptions):
@@ -123,25 +127,40 @@ def layer(options: Options) -> None:
         require(most <= 2 * MIB and max(loads) <= 2, "the targets are 2 MiB and 2 s")
 
 
-def times_of_a_line(options: Options, mib: int) -> list[list[float]]:
-    """Each round has the seconds of `up --build`, and those of Docker on a machine of its own."""
+def times_of_a_line(options: Options, mib: int, source: Source) -> list[list[float]]:
+    """Each round has the seconds of `up`, and those of Docker on a machine of its own."""
     with image_hosts(options.longshore, options.kinds(3, "modern")) as hosts:
         layers = [data_layer(hosts.files, options.scaled(mib // LAYERS)) for _ in range(LAYERS)]
         base, laptop = hosts.publish("base:1", "base", shell_layer(hosts.files), *layers), hosts.add_engine()
         (context := hosts.folder / "shop").mkdir()
         (context / "Dockerfile").write_text(f"FROM {base.name}\nCOPY version /version\nCMD {json.dumps(COMMAND)}\n")
-        web = {"build": str(context), "network_mode": "none", "healthcheck": {"test": ["CMD", "cat", "/version"]}}
+        published = f"{hosts.registry}/shop-web:latest"
+        web = {"network_mode": "none", "healthcheck": {"test": ["CMD", "cat", "/version"]}}
+        file = hosts.folder / "shop.json"
+        origin = {"image": published} if source == "a registry" else {"build": str(context)}
+        file.write_text(json.dumps({"name": "shop", "services": {"web": web | origin}}))
+        # Debian's client needs no plugin for BuildKit.
+        with_buildkit = ["DOCKER_BUILDKIT=1", f"PATH=/usr/bin:{os.environ['PATH']}"]
+
+        def change(version: str) -> None:
+            (context / "version").write_text(f"{version}\n")
+            if source == "a registry":
+                Image(published, [*base.layers, version_layer(hosts.files, version)]).publish(hosts.folder / "h/registry/data")
 
         def with_longshore() -> None:
-            printed = hosts.up("shop", {"web": web}, "--build")
+            if source == "a laptop":
+                printed = hosts.type_beside(laptop, f"up -f {file} --build local", *with_buildkit)
+            else:
+                printed = hosts.type(f"up -f {file} {'--build' if source == 'a host' else '--pull always'}")
             require("warning" not in printed, printed)
 
         def with_docker() -> None:
-            # Debian's client needs no plugin for BuildKit.
-            build = ["/usr/bin/docker", "--host", hosts.engines[laptop - 1], "build", "-t", "shop", str(context)]
-            hosts.run("env", "DOCKER_BUILDKIT=1", *build)
+            if source == "a registry":
+                hosts.docker(laptop, "pull", published)
+            else:
+                hosts.run("env", *with_buildkit, "docker", "--host", hosts.engines[laptop - 1], "build", "-t", published, context)
             hosts.docker(laptop, "rm", "--force", "web")
-            hosts.docker(laptop, "run", "--detach", "--name", "web", "--network", "none", "shop")
+            hosts.docker(laptop, "run", "--detach", "--name", "web", "--network", "none", published)
 
         def until_at_rest(version: str) -> None:
             """The standby loads the image after `up` has ended. That must not slow down the next measurement."""
@@ -154,20 +173,38 @@ def times_of_a_line(options: Options, mib: int) -> list[list[float]]:
 
         rounds = []
         for version in map(str, range(1 + LINE_ROUNDS)):
-            (context / "version").write_text(f"{version}\n")
-            theirs, ours = seconds(with_docker), seconds(with_longshore)
+            # Each gets a change of its own, since a build on the laptop would find the other's result.
+            change(f"{version} for Docker")
+            theirs = seconds(with_docker)
+            change(version)
+            ours = seconds(with_longshore)
             until_at_rest(version)
             rounds.append([ours, theirs])
         report(f"the first deploy: {rounds[0][0]:.1f} s; with Docker {rounds[0][1]:.1f} s")
         return rounds[1:]
 
 
-def line(options: Options) -> None:
-    """one changed line until `up --build` ends on three hosts, beside `docker build` and `docker run`"""
+def compare_a_line(options: Options, source: Source) -> None:
     met = [
-        record(f"one changed line on {name}", "Docker", "s", times_of_a_line(options, mib), 2) for name, mib in BASE_MIB.items()
+        record(f"one changed line on {name}, from {source}", "Docker", "s", times_of_a_line(options, mib, source), 2)
+        for name, mib in BASE_MIB.items()
     ]
     require(all(met), "the target is 2 times")
+
+
+def line(options: Options) -> None:
+    """one changed line until `up --build` ends on three hosts, beside `docker build` and `docker run`"""
+    compare_a_line(options, "a host")
+
+
+def pushed(options: Options) -> None:
+    """the same with `up --build local`"""
+    compare_a_line(options, "a laptop")
+
+
+def pulled(options: Options) -> None:
+    """the same with an image in a registry, beside `docker pull` and `docker run`"""
+    compare_a_line(options, "a registry")
 
 
 def time_failover(hosts: ImageHosts) -> float:
@@ -279,4 +316,4 @@ def memory(options: Options) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline-s", type=float, help="the result of an earlier run of `baseline`")
-    run_parts(parser, Options(), (registry, baseline, spread, layer, line, failover, disk, memory))
+    run_parts(parser, Options(), (registry, baseline, spread, layer, line, pushed, pulled, failover, disk, memory))

@@ -106,10 +106,10 @@ class ImageHosts(Hosts):
         ended = self.run(self.longshore, "--data-dir", self.folder / str(self.alive()[0]), *line.split(), code=code)
         return ended.stdout + ended.stderr
 
-    def type_beside(self, engine: int, line: str) -> str:
+    def type_beside(self, engine: int, line: str, *variables: str) -> str:
         """The same through the uplink, on a machine whose Docker is that engine."""
         command = [self.longshore, "--host", self.uplink.path, *line.split()]
-        ended = self.run("env", f"DOCKER_HOST={self.engines[engine - 1]}", *command)
+        ended = self.run(*self.within(engine), "env", f"DOCKER_HOST={self.engines[engine - 1]}", *variables, *command)
         return ended.stdout + ended.stderr
 
     def view(self, line: str) -> Any:

@@ -1,6 +1,8 @@
 """An image is pulled, built or pushed once, and runs on each kind of engine."""
 
+import os
 import re
+import shutil
 from datetime import datetime, timedelta
 
 from checks import eventually, same, says
@@ -111,6 +113,27 @@ def check_second_push_sends_one_layer_and_changes_nothing_that_runs(hosts):
     same(eventually(lambda: hosts.versions("shop")), {3: "1"})
     hosts.up("shop", services)
     same(hosts.versions("shop"), {3: "2"})
+
+
+def check_push_of_a_large_image_reads_only_new_layers_from_containerd(hosts):
+    base = [shell_layer(hosts.files), data_layer(hosts.files, 65)]
+    (programs := hosts.folder / "without-save").mkdir()
+    (programs / "docker").write_text(f'#!/bin/sh\n[ "$1" != save ] && exec {shutil.which("docker")} "$@"\n')
+    (programs / "docker").chmod(0o755)
+
+    def push(version, *variables):
+        hosts.load(CONTAINERD, image := hosts.image("big:dev", version, *base))
+        said = hosts.type_beside(CONTAINERD, "image push big:dev", *variables)
+        assert "longshore-push" not in hosts.docker(CONTAINERD, "images")
+        hosts.type(f"pull --on p{CLASSIC} big:dev")
+        assert hosts.has(CLASSIC, image)
+        return said
+
+    without_save = f"PATH={programs}:{os.environ['PATH']}"
+    push("1", without_save)
+    says(push("2", without_save), "sent 1 of 3 layers")
+    # This engine has another loopback, as in a virtual machine.
+    says(push("3", f"DOCKER_HOST={hosts.engines[CONTAINERD - 1]}", *hosts.within(CLASSIC)), "sent 1 of 3 layers")
 
 
 def check_pushed_name_hides_the_registry_until_it_is_removed(hosts):

@@ -109,7 +109,7 @@ impl Layers {
         let (key, mut known) = (&activity.id.0, self.known_layers(activity.id.0.image()).await);
         let (listing, mut blobs) = loop {
             let (listing, fresh) = Box::pin(self.save(activity, name, &known)).await?;
-            let is_checked_later = self.check_later_if_safe(&listing, &known);
+            let is_checked_later = self.check_later_if_safe(&listing.layers, &known);
             let supply = Supply { fresh, ..known.supply(&listing.layers, !is_checked_later) };
             match self.blobs(&listing.layers, &supply, &activity.observe(no_progress())).await {
                 // The fleet has lost a layer that was left out.
@@ -132,8 +132,8 @@ impl Layers {
 
     /// Puts off the check of the known layers, which would make a small change as slow as the image
     /// is large. Returns false if one of them could not be repaired from another node.
-    fn check_later_if_safe(self: &Arc<Self>, listing: &Listing, known: &KnownLayers) -> bool {
-        let reused = listing.layers.iter().filter_map(|layer| known.holders.get_key_value(&layer.blob));
+    pub(super) fn check_later_if_safe(self: &Arc<Self>, layers: &[Layer], known: &KnownLayers) -> bool {
+        let reused = layers.iter().filter_map(|layer| known.holders.get_key_value(&layer.blob));
         let is_another = |node: &NodeId| *node != self.me() && self.responds(*node);
         let is_safe = reused.clone().all(|(_, holders)| holders.iter().any(is_another));
         if is_safe {

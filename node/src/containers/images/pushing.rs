@@ -3,6 +3,7 @@
 //! Must never: count a layer whose digest no node has computed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use longshore_core::{Instant, Runtime};
 use longshore_model::access::Actor;
@@ -61,13 +62,19 @@ impl Layers {
 
     /// Fetches those that other nodes have. One that none of them can send is missing.
     async fn gather(
-        &self,
+        self: &Arc<Self>,
         tag: &ImageReference,
         configs: &Configs<'_>,
         verifies: bool,
     ) -> Result<Gathered, LayersError> {
         let (known, mut gathered) = (self.known_layers(tag).await, Gathered::default());
-        for diff_id in BTreeSet::from_iter(configs.values().flat_map(|(_, all)| all).copied()) {
+        let diff_ids = BTreeSet::from_iter(configs.values().flat_map(|(_, all)| all).copied());
+        let reused = Vec::from_iter(diff_ids.iter().filter_map(|diff_id| known.layers.get(diff_id)).copied());
+        // A push without a new layer may be meant as a repair.
+        let has_new_layer = reused.len() < diff_ids.len();
+        let verifies = verifies && !(has_new_layer && self.check_later_if_safe(&reused, &known));
+
+        for diff_id in diff_ids {
             let staged = self.staged.lock().get(&diff_id).map(|(layer, _)| *layer);
             let Some(layer) = staged.or(known.layers.get(&diff_id).copied()) else {
                 gathered.missing.push(diff_id);
@@ -89,7 +96,7 @@ impl Layers {
     /// The layers that a client must upload to this node. `configs`: one for each platform. It
     /// reads the others, so that a new push repairs a damaged image.
     pub(crate) async fn missing_layers(
-        &self,
+        self: &Arc<Self>,
         tag: &ImageReference,
         configs: &[Vec<u8>],
     ) -> Result<Vec<Sha256>, LayersError> {
@@ -111,7 +118,7 @@ impl Layers {
 
     /// Returns the tag with its digest. This node has the only copy until other holders have synced.
     pub(crate) async fn push(
-        &self,
+        self: &Arc<Self>,
         tag: &ImageReference,
         configs: Vec<Vec<u8>>,
         by: Actor,

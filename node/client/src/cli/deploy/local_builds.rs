@@ -22,6 +22,7 @@ use crate::cli::build::{Packed, is_same_image, write_archive};
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
 use crate::cli::images::manifests::SavedImage;
+use crate::cli::images::new_layers::{self, Destination};
 use crate::cli::images::{docker, push};
 use crate::cli::output::printable;
 
@@ -289,7 +290,14 @@ impl LocalBuilds {
             for build in chain {
                 self.build(cli, packer, build, platform).await?;
             }
-            images.push(save(&cli.terminal.variables, last, platform).await?);
+            let platforms = &[platform.clone()].into();
+            let to = Destination {
+                client: &cli.client,
+                name: &name,
+                project: Some(self.project.clone()),
+                platforms,
+            };
+            images.push(save(&cli.terminal.variables, last, platform, to).await?);
         }
         let pinned = push::send(cli, &name, images, Some(self.project.clone())).await?.image;
         self.pushed.push(PushedImage { build: last.clone(), platforms, pinned: pinned.clone() });
@@ -335,10 +343,11 @@ async fn save(
     variables: &Variables,
     build: &ServiceBuild,
     platform: &Platform,
+    to: Destination<'_>,
 ) -> Result<SavedImage, CliError> {
     let name = build.name.as_deref().unwrap_or_default().parse::<ImageReference>();
     let name = name.map_err(|error| CliError::new(Exit::Usage, error.to_string()))?;
-    let images = docker::save(variables, &name).await?;
+    let images = new_layers::read(variables, &name, to).await?;
     images.into_iter().find(|image| image.platform.runs_on(platform)).ok_or_else(|| {
         CliError::new(
             Exit::Failed,

@@ -109,25 +109,65 @@ pub(super) fn temporary_folder(variables: &Variables) -> PathBuf {
     chosen.or(Some("/var/tmp").filter(is_writable)).unwrap_or("/tmp").into()
 }
 
-/// Copies to a file without a name, which vanishes however the command ends.
-fn spool(source: impl Read, folder: &Path) -> io::Result<File> {
-    let unusable = |error: io::Error| {
-        io::Error::other(format!(
-            "cannot keep a copy in {}: {error}; set TMPDIR to another folder",
-            folder.display()
-        ))
-    };
-    let path = folder.join(format!("longshore-image-{:016x}", Runtime::random_u64()));
-    let file =
-        File::options().read(true).write(true).create_new(true).mode(0o600).open(&path).map_err(unusable)?;
-    std::fs::remove_file(&path)?;
-    let disk = rustix::fs::fstatvfs(&file)?;
-    let room = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(FREE_BYTES_MIN);
-    let mut out = BufWriter::with_capacity(1 << 20, file);
-    if io::copy(&mut source.take(room), &mut out)? == room {
-        return Err(unusable(io::ErrorKind::StorageFull.into()));
+/// A file without a name, which vanishes however the command ends.
+pub(super) struct Spool {
+    out: BufWriter<File>,
+    folder: PathBuf,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+fn cannot_spool(folder: &Path, error: io::Error) -> io::Error {
+    let folder = folder.display();
+    io::Error::other(format!("cannot keep a copy in {folder}: {error}; set TMPDIR to another folder"))
+}
+
+impl Spool {
+    pub(super) fn create(folder: &Path) -> io::Result<Self> {
+        let path = folder.join(format!("longshore-image-{:016x}", Runtime::random_u64()));
+        let opened = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
+        let file = opened.map_err(|error| cannot_spool(folder, error))?;
+        std::fs::remove_file(&path)?;
+        let disk = rustix::fs::fstatvfs(&file)?;
+        let bytes_max = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(FREE_BYTES_MIN);
+        Ok(Self {
+            out: BufWriter::with_capacity(1 << 20, file),
+            folder: folder.to_owned(),
+            bytes: 0,
+            bytes_max,
+        })
     }
-    out.flush().map(|()| out.into_parts().0)
+
+    fn into_file(mut self) -> io::Result<File> {
+        self.out.flush()?;
+        Ok(self.out.into_parts().0)
+    }
+
+    pub(super) fn into_member(self) -> io::Result<Member> {
+        let bytes = self.bytes;
+        Ok(Member { file: Arc::new(self.into_file()?), offset: 0, bytes })
+    }
+}
+
+impl Write for Spool {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.bytes + bytes.len() as u64 >= self.bytes_max {
+            return Err(cannot_spool(&self.folder, io::ErrorKind::StorageFull.into()));
+        }
+        let written = self.out.write(bytes)?;
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+impl FromIterator<(String, Member)> for Archive {
+    fn from_iter<I: IntoIterator<Item = (String, Member)>>(files: I) -> Self {
+        Self(files.into_iter().map(|(path, member)| (path, Entry::File(member))).collect())
+    }
 }
 
 impl Archive {
@@ -150,7 +190,12 @@ impl Archive {
         };
         match first_block(&mut plain)? {
             start if start.is_empty() => Err(io::Error::other("it is empty")),
-            start if is_tar(&start) => Self::index(spool(start.as_slice().chain(plain), temporary)?),
+            start if is_tar(&start) => {
+                let mut spool = Spool::create(temporary)?;
+                let mut tar = io::BufReader::with_capacity(1 << 20, start.as_slice().chain(plain));
+                io::copy(&mut tar, &mut spool)?;
+                Self::index(spool.into_file()?)
+            }
             _ => Err(io::Error::other("it is not a tar, plain or compressed with gzip or zstd")),
         }
     }

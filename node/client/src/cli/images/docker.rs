@@ -25,10 +25,7 @@ pub(in crate::cli) fn cannot_run(error: io::Error) -> CliError {
 }
 
 /// The image from this machine's engine, for each platform that it has.
-pub(in crate::cli) async fn save(
-    variables: &Variables,
-    image: &ImageReference,
-) -> Result<Vec<SavedImage>, CliError> {
+pub(super) async fn save(variables: &Variables, image: &ImageReference) -> Result<Vec<SavedImage>, CliError> {
     let (image, name, temporary) = (image.clone(), image.familiar(), temporary_folder(variables));
     let mut child =
         command(variables, "save").arg(&name).stdout(Stdio::piped()).spawn().map_err(cannot_run)?;

@@ -25,6 +25,17 @@ pub(in crate::cli) struct SavedImage {
     pub(super) config: String,
     /// By `diff_id`. `None`: the archive lacks it, which matters only if the fleet does too.
     pub(super) layers: BTreeMap<Sha256, Option<Member>>,
+    /// By `diff_id`: where the archive has the layer, or would have it.
+    pub(super) paths: BTreeMap<Sha256, String>,
+    /// The node has been asked already, and `layers` has exactly those that it lacks.
+    pub(super) has_only_missing_layers: bool,
+}
+
+impl SavedImage {
+    /// Whether it is for one of these platforms. An empty set stands for all.
+    pub(super) fn runs_on_any(&self, platforms: &BTreeSet<Platform>) -> bool {
+        platforms.is_empty() || platforms.iter().any(|platform| self.platform.runs_on(platform))
+    }
 }
 
 /// An element of `manifest.json`.
@@ -50,9 +61,14 @@ struct Descriptor {
     annotations: Option<BTreeMap<String, String>>,
 }
 
+/// Where an OCI layout has the blob with this digest.
+pub(super) fn blob_path(digest: &str) -> String {
+    format!("blobs/{}", digest.replacen(':', "/", 1))
+}
+
 impl Descriptor {
     fn path(&self) -> String {
-        format!("blobs/{}", self.digest.replacen(':', "/", 1))
+        blob_path(&self.digest)
     }
 
     fn annotation(&self, key: &str) -> Option<&String> {
@@ -136,16 +152,20 @@ impl Documents<'_> {
             return Err(invalid(path, "and its manifest differ in the number of layers"));
         }
         let mut layers = BTreeMap::new();
+        let mut paths = BTreeMap::new();
         for (diff_id, layer) in diff_ids.iter().zip(layer_paths) {
             let diff_id =
                 diff_id.parse().map_err(|why| invalid(path, format!("has a bad diff_id: {why}")))?;
             layers.insert(diff_id, self.archive.member(layer)?);
+            paths.insert(diff_id, layer.clone());
         }
         let platform = format!("{os:.20}/{architecture:.20}/{:.20}", variant.unwrap_or_default());
         Ok(Some(SavedImage {
             platform: Platform::new(&platform.escape_default().to_string()),
             config,
             layers,
+            paths,
+            has_only_missing_layers: false,
         }))
     }
 

@@ -5,6 +5,8 @@
 //! | [`archive`] | reads the files of a tar in any order |
 //! | [`manifests`] | finds the images among them |
 //! | [`docker`] | runs this machine's `docker` |
+//! | [`new_layers`] | reads only the layers that the fleet lacks from that `docker` |
+//! | [`receiver`] | takes a `docker push` on this machine's loopback |
 //! | [`push`] | sends the layers that the fleet lacks |
 //! | [`copies`] | waits until a second node has an image |
 //! | [`sources`] | shows the transfers of a pull, build or run |
@@ -13,8 +15,12 @@ mod archive;
 pub(super) mod copies;
 pub(super) mod docker;
 pub(super) mod manifests;
+pub(super) mod new_layers;
 pub(super) mod push;
+mod receiver;
 pub(super) mod sources;
+
+use std::time::Duration;
 
 use longshore_api::client::ClientError;
 use longshore_api::types::*;
@@ -24,6 +30,9 @@ use super::args::{FormatArgs, ListArgs};
 use super::cli_context::CliContext;
 use super::error::{CliError, Exit};
 use super::output::{self, Text};
+
+/// Before it replies, the node may fetch gigabytes of known layers from other nodes.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum ImageCommand {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -17,7 +16,8 @@ use tokio::sync::mpsc;
 
 use super::archive::{Archive, Member, temporary_folder};
 use super::manifests::{SavedImage, images_named};
-use super::{copies, docker, request_error};
+use super::new_layers::{self, Destination};
+use super::{REPLY_TIMEOUT, copies};
 use crate::cli::args::FormatArgs;
 use crate::cli::cli_context::CliContext;
 use crate::cli::error::{CliError, Exit};
@@ -27,8 +27,6 @@ use crate::cli::output;
 /// however well it compresses.
 const PIECE_BYTES: u64 = 256 << 10;
 const PIECES_MAX: usize = 8;
-/// Before it replies, the node may fetch gigabytes of known layers from other nodes.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct PushArgs {
@@ -69,7 +67,7 @@ fn keep_platforms(
     name: &str,
 ) -> Result<Option<String>, CliError> {
     let present = listed(images.iter().map(|image| &image.platform));
-    images.retain(|image| wanted.is_empty() || wanted.iter().any(|it| image.platform.runs_on(it)));
+    images.retain(|image| image.runs_on_any(wanted));
     let lacking = listed(wanted.iter().filter(|it| !images.iter().any(|image| image.platform.runs_on(it))));
     let build = format!("`docker build --platform {} -t {name} .`", listed(wanted));
     if images.is_empty() {
@@ -120,7 +118,9 @@ pub(super) async fn push(cli: &mut CliContext<'_>, args: PushArgs) -> Result<(),
         Some(path) => read_archive(cli, path, image).await?,
         None => {
             cli.terminal.report(&format!("reading {name} from Docker\n"));
-            docker::save(&cli.terminal.variables, &image).await?
+            let project = args.session.clone();
+            let to = Destination { client: &cli.client, name: &name, project, platforms: &wanted };
+            new_layers::read(&cli.terminal.variables, &image, to).await?
         }
     };
     cli.terminal.report(&keep_platforms(&mut images, &wanted, &name)?.unwrap_or_default());
@@ -138,8 +138,12 @@ pub(in crate::cli) async fn send(
 ) -> Result<PushedImage, CliError> {
     let configs = images.iter().map(|image| image.config.clone()).collect();
     let push = ImagePush { name: name.to_owned(), configs, session: project };
-    let patient = cli.client.clone().with_reply_timeout(REPLY_TIMEOUT);
-    let missing = patient.missing_layers(&push).await.map_err(request_error)?.diff_ids;
+    let missing = if images.iter().all(|image| image.has_only_missing_layers) {
+        let present = images.iter().flat_map(|image| &image.layers).filter(|(_, member)| member.is_some());
+        present.map(|(diff_id, _)| diff_id.to_string()).collect()
+    } else {
+        new_layers::missing_layers(&cli.client, &push).await?
+    };
     let all = BTreeSet::from_iter(images.iter().flat_map(|image| image.layers.keys()));
     let with_bytes = |diff_id: &&Sha256| match images.iter().find_map(|it| it.layers.get(diff_id)?.clone()) {
         Some(member) => Ok((**diff_id, member)),
@@ -162,7 +166,7 @@ pub(in crate::cli) async fn send(
     bar.finish_and_clear();
     let (total, size) = (output::count(all.len(), "layer"), output::bytes(sent_bytes));
     cli.terminal.report(&format!("{name}: sent {count} of {total} ({size})\n"));
-    Ok(patient.push_image(&push).await?)
+    Ok(cli.client.clone().with_reply_timeout(REPLY_TIMEOUT).push_image(&push).await?)
 }
 
 fn progress_bar(cli: &CliContext<'_>, name: &str, bytes: u64) -> ProgressBar {
