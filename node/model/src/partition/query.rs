@@ -1,5 +1,7 @@
 //! Queries to a group that holds partitions. Nodes without a replica of the group use them too.
 
+use std::collections::BTreeSet;
+
 use bincode::{Decode, Encode};
 use longshore_core::NodeId;
 use longshore_core::machine::{LogTime, Queries};
@@ -11,7 +13,7 @@ use crate::layers::ImageNeed;
 use crate::operations::{
     Kept, Operation, OperationFilter, OperationId, OperationPage, Origin, SessionId, Verdict,
 };
-use crate::projects::{ProjectInfo, ProjectRead, Release};
+use crate::projects::{Mark, ProjectInfo, ProjectRead, Release};
 use crate::sessions::{SessionAnswer, SessionRead};
 
 /// A query with the epoch and partition that its sender assumed.
@@ -71,6 +73,13 @@ pub enum Read {
     Projects {
         after: Option<SessionId>,
     },
+    /// The names of the projects that have one of these marks. Since release 0.31.0.
+    ProjectsWith(BTreeSet<Mark>),
+    /// As `Kept`, for the runs of a session that no project has started. Since release 0.31.0.
+    PlainRuns {
+        session: SessionId,
+        after: Option<OperationId>,
+    },
 }
 
 /// Most containers in one query.
@@ -112,6 +121,18 @@ pub enum Answer {
         page: Vec<ProjectInfo>,
         is_last: bool,
     },
+    ProjectNames(Vec<SessionId>),
+}
+
+fn page_of_runs<'a>(runs: impl Iterator<Item = &'a Kept>, after: Option<OperationId>) -> Answer {
+    let remaining = runs.filter(|kept| after.is_none_or(|after| kept.run > after));
+    let mut bytes = 0;
+    let page = remaining.take_while(|kept| {
+        let is_first = bytes == 0;
+        bytes += kept.bytes_about();
+        is_first || bytes <= KEPT_PAGE_BYTES
+    });
+    Answer::Kept(page.cloned().collect())
 }
 
 impl PartitionState {
@@ -149,16 +170,11 @@ impl Queries for PartitionState {
                 let verdict = |origin| self.verdict(origin, node);
                 Answer::Verdicts(origins.iter().take(VERDICTS_MAX).map(verdict).collect())
             }
-            Read::Kept { after } => {
-                let remaining =
-                    self.operations().kept().filter(|kept| after.is_none_or(|after| kept.run > after));
-                let mut bytes = 0;
-                let page = remaining.take_while(|kept| {
-                    let is_first = bytes == 0;
-                    bytes += kept.bytes_about();
-                    is_first || bytes <= KEPT_PAGE_BYTES
-                });
-                Answer::Kept(page.cloned().collect())
+            Read::Kept { after } => page_of_runs(self.operations().kept(), after),
+            Read::PlainRuns { session, after } => {
+                let is_plain = |run: &&Kept| run.service().is_none() && !run.is_one_off();
+                let of_session = self.operations().kept().filter(|run| run.session == session);
+                page_of_runs(of_session.filter(is_plain), after)
             }
             Read::VersionScan(scan) => Answer::VersionPage(self.scan_versions(now, &scan)),
             Read::NamespaceSize { namespace } => Answer::NamespaceSize {
@@ -171,10 +187,14 @@ impl Queries for PartitionState {
                 Answer::Release(self.projects.release(&project, revision).cloned().map(Box::new))
             }
             Read::Projects { after } => self.project_page(now, after),
+            Read::ProjectsWith(marks) => {
+                let found = self.projects.all().filter(|project| project.has_any(&marks));
+                Answer::ProjectNames(found.map(|project| project.name.clone()).collect())
+            }
             Read::ImageNeeds { after } => Answer::ImageNeeds(self.image_needs(after.as_ref())),
             Read::Spread(id) => {
                 let parts = self.operations().get(id).into_iter().flat_map(|it| it.subs.iter());
-                Answer::Spread(std::collections::BTreeSet::from_iter(parts.map(|it| it.node)).len() as u32)
+                Answer::Spread(BTreeSet::from_iter(parts.map(|it| it.node)).len() as u32)
             }
             Read::Audit(read) => Answer::Audit(self.audit().answer(&read)),
             Read::Operations(filter) => Answer::Operations(self.operations().list(&filter)),

@@ -12,7 +12,7 @@ use crate::container::ContainerSpec;
 use crate::keys::*;
 use crate::operations::placement::PlacementConstraints;
 use crate::operations::*;
-use crate::projects::{ProjectChange, ProjectCommand, ProjectRead};
+use crate::projects::{Mark, ProjectChange, ProjectCommand, ProjectRead};
 use crate::recorded::{Records, each};
 use crate::sessions::recorded_tests::update;
 use crate::sessions::{SessionCommand, SessionRead, SessionReply};
@@ -207,6 +207,23 @@ fn reads() -> Vec<(&'static str, Read)> {
         ("read.release", Read::Release { project: "shop".parse().unwrap(), revision: 801 }),
         ("read.image-needs", Read::ImageNeeds { after: "shop".parse().ok() }),
         ("read.spread", Read::Spread("op-1-802-3".parse().unwrap())),
+        ("read.projects-with", Read::ProjectsWith(marks().into())),
+        ("read.plain-runs", Read::PlainRuns { session: "shop".parse().unwrap(), after: Some(id()) }),
+    ]
+}
+
+fn marks() -> [Mark; 10] {
+    [
+        Mark::ProjectName("shop".into()),
+        Mark::Network("shop_default".into()),
+        Mark::Volume("shop_data".into()),
+        Mark::ContainerName("shop-web".into()),
+        Mark::HostPort(804),
+        Mark::Domain("shop.test".into()),
+        Mark::Repository("shop/web".into()),
+        Mark::AnyRoute,
+        Mark::UpdateSchedule,
+        Mark::OlderThanWalls,
     ]
 }
 
@@ -239,6 +256,7 @@ fn answers() -> Vec<(&'static str, Answer)> {
         ("answer.release", Answer::Release(None)),
         ("answer.image-needs", Answer::ImageNeeds(Vec::new())),
         ("answer.spread", Answer::Spread(803)),
+        ("answer.project-names", Answer::ProjectNames(vec!["shop".parse().unwrap()])),
     ]
 }
 

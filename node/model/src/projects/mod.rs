@@ -27,6 +27,7 @@ mod external_networks;
 mod history;
 mod jobs;
 mod listening;
+mod marks;
 mod neighbours;
 mod one_offs;
 mod plan;
@@ -65,6 +66,7 @@ pub use daily::*;
 pub use external_networks::surveyed_network;
 pub use history::*;
 pub use listening::Listened;
+pub use marks::Mark;
 pub use neighbours::{Hold, Neighbour, Neighbourhood, Site};
 pub use one_offs::*;
 pub use plan::{

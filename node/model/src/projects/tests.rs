@@ -20,6 +20,7 @@ use crate::rehearsal::Rehearsal;
 use crate::sessions::{SessionChange, SessionCommand};
 
 mod images;
+mod marks;
 mod neighbours;
 mod startups;
 mod stores;

@@ -256,10 +256,19 @@ impl PartitionRouter {
     }
 
     pub(crate) async fn kept_at(&self, partition: PartitionId) -> Result<Vec<Kept>, PartitionRouterError> {
+        self.all_runs(partition, |after| Read::Kept { after }).await
+    }
+
+    /// Reads runs page by page. `page_after` makes the read for the runs after a given one.
+    pub(super) async fn all_runs(
+        &self,
+        partition: PartitionId,
+        page_after: impl Fn(Option<OperationId>) -> Read,
+    ) -> Result<Vec<Kept>, PartitionRouterError> {
         let mut all: Vec<Kept> = Vec::new();
         loop {
             let after = all.last().map(|kept| kept.run);
-            match self.read(partition, Read::Kept { after }).await? {
+            match self.read(partition, page_after(after)).await? {
                 (_, Answer::Kept(page)) if page.is_empty() => return Ok(all),
                 (_, Answer::Kept(page)) => all.extend(page),
                 (group, _) => return Err(PartitionRouterError::Nonsense { group }),

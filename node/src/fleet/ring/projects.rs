@@ -1,9 +1,11 @@
 //! Commands and reads of projects, sent to their groups. Since release 0.14.0.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_core::GroupId;
 use longshore_core::{FormatLevel, Runtime};
-use longshore_model::operations::{Requester, SessionId};
+use longshore_model::operations::{Kept, Requester, SessionId};
 use longshore_model::partition::{Answer, PartitionCommand, PartitionId, Read, Reply};
 use longshore_model::projects::Release;
 use longshore_model::projects::*;
@@ -11,7 +13,7 @@ use longshore_model::projects::*;
 use super::partition_router::first_of_each;
 use super::{PartitionRouter, PartitionRouterError};
 
-/// Each deploy waits for the projects of all groups.
+/// Each deploy waits for an answer from all groups.
 const GROUPS_AT_ONCE: usize = 32;
 
 impl PartitionRouter {
@@ -98,6 +100,25 @@ impl PartitionRouter {
             all.push(next);
         }
         Ok(all)
+    }
+
+    /// The names of the projects that have one of these marks. Needs release 0.31.0 on all nodes.
+    pub(crate) async fn projects_with(
+        &self,
+        marks: &BTreeSet<Mark>,
+    ) -> Result<Vec<SessionId>, PartitionRouterError> {
+        let ask = |partition| async move {
+            match self.read(partition, Read::ProjectsWith(marks.clone())).await? {
+                (_, Answer::ProjectNames(names)) => Ok(names),
+                (group, _) => Err(PartitionRouterError::Nonsense { group }),
+            }
+        };
+        stream::iter(first_of_each(self.groups()?)).map(ask).buffered(GROUPS_AT_ONCE).try_concat().await
+    }
+
+    /// The runs of a session that no project has started. Needs release 0.31.0 on all nodes.
+    pub(crate) async fn plain_runs(&self, session: &SessionId) -> Result<Vec<Kept>, PartitionRouterError> {
+        self.all_runs(session.partition(), |after| Read::PlainRuns { session: session.clone(), after }).await
     }
 
     /// All projects, by name.

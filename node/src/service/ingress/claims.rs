@@ -119,7 +119,7 @@ impl NodeApi {
         let routed = BTreeMap::from_iter(
             foreign.iter().flat_map(|it| own_routes(it).map(|route| (&route.domain, &it.setup().project))),
         );
-        let freed = self.needless_claims(project.as_str(), &names, all).await?;
+        let freed = self.needless_claims(project.as_str(), &names).await?;
         for name in &names {
             let claimed = self
                 .ingress(|it| it.owners.get(name).map(|it| it.project.clone()))
@@ -162,7 +162,12 @@ impl NodeApi {
                 it.domain
             )
         });
-        if !is_dry {
+        // The project's record protects the names that it has, and an entry would reach every node.
+        let is_own = |name: &String| {
+            self.ingress(|it| it.owners.get(name).is_some_and(|it| it.project == project.as_str()))
+        };
+        let holds_all = names.is_subset(&before) && freed.is_empty() && names.iter().all(is_own);
+        if !is_dry && !holds_all {
             let (project, revision) = (project.to_string(), own.first().map_or(0, |it| it.revision));
             self.change_ingress(IngressCommand::Claim { project, revision, names, freed }).await?;
         }
@@ -212,22 +217,31 @@ impl NodeApi {
         &self,
         project: &str,
         names: &BTreeSet<String>,
-        all: &[ProjectInfo],
     ) -> Result<BTreeMap<String, Owner>, ApiError> {
-        let mut claims = self.ingress(|it| it.owners.clone());
-        let new = names.iter().filter(|name| !claims.contains_key(*name)).count();
-        let (is_full, now) =
-            (claims.len() + new > names_max(self.core.group.level()), self.core.group.log_time());
-        claims.retain(|name, it| {
-            let is_on_record = || {
-                all.iter().any(|info| {
-                    info.project.name.as_str() == it.project && info.project.revision > it.revision
-                })
+        let names_max = names_max(self.core.group.level());
+        let mut claims: BTreeMap<String, Owner> = self.ingress(|ingress| {
+            let new = names.iter().filter(|name| !ingress.owners.contains_key(*name)).count();
+            let is_full = ingress.owners.len() + new > names_max;
+            let is_in_the_way = |(name, owner): &(&String, &Owner)| {
+                if names.contains(*name) { owner.project != project } else { is_full }
             };
-            let is_in_the_way = if names.contains(name) { it.project != project } else { is_full };
-            is_in_the_way && (is_on_record() || now.0 > it.since.0 + CLAIM_MS)
+            let in_the_way = ingress.owners.iter().filter(is_in_the_way);
+            in_the_way.map(|(name, owner)| (name.clone(), owner.clone())).collect()
         });
-        for ProjectInfo { project, .. } in all {
+        if claims.is_empty() {
+            return Ok(claims);
+        }
+
+        // The time is read first: a deploy whose claim has expired by then is in the records.
+        let now = self.core.group.log_time();
+        let all = self.router.projects().await.map_err(router_error)?;
+        claims.retain(|_, owner| {
+            let is_on_record = |info: &ProjectInfo| {
+                info.project.name.as_str() == owner.project && info.project.revision > owner.revision
+            };
+            now.0 > owner.since.0 + CLAIM_MS || all.iter().any(is_on_record)
+        });
+        for ProjectInfo { project, .. } in &all {
             if claims.is_empty() {
                 break;
             }

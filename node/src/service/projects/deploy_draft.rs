@@ -20,6 +20,7 @@ use super::data_plan::share_sources;
 use super::deploy_checks::{check_pinned, check_unique};
 use super::deploy_limits::Deployer;
 use super::fresh_volumes::FreshVolume;
+use super::related::RelatedProjects;
 use super::{
     changes, compose, conflict, images, invalid, is_ready, isolation, jobs_and_hooks, networks,
     project_error, shared_networks, web,
@@ -27,7 +28,6 @@ use super::{
 use crate::core::credentials::keep_sealed;
 use crate::fleet::membership::formats::until_agreed;
 use crate::service::ingress::mark_borrowed;
-use crate::service::keys::router_error;
 use crate::service::points::declared::Declared;
 use crate::service::{NodeApi, group_error};
 
@@ -53,13 +53,13 @@ struct DeployDraft<'a> {
     request: &'a DeployRequest,
     deployer: &'a Deployer,
 
-    /// All projects of the fleet, read once so that every step sees the same ones.
-    all: &'a [ProjectInfo],
+    /// This project, and the others that matter to the services so far.
+    related: RelatedProjects,
     /// The project with its containers before this deploy. `None`: this is its first deploy.
     info: Option<&'a ProjectInfo>,
     /// The project's record in `info`.
     known: Option<&'a Project>,
-    /// The networks and hosts of the other projects.
+    /// The networks and hosts of the other projects in `related`.
     neighbours: Vec<Neighbour>,
 
     /// The requested services in the order of the request, until `merge` moves them into
@@ -105,8 +105,8 @@ impl NodeApi {
         // Read the revision before the secrets' values, so that a secret which changes meanwhile
         // counts as new.
         let secrets_revision = self.core.group.with_state(|state| state.secrets.revision());
-        let all = self.router.projects().await.map_err(router_error)?;
-        let mut draft = DeployDraft::new(self, name, order, deployer, &all, secrets_revision);
+        let info = self.project_to_replace(name).await?;
+        let mut draft = DeployDraft::new(self, name, order, deployer, info.as_ref(), secrets_revision);
 
         // The policy must allow an image before a registry is asked for its digest. And that lookup
         // needs the engine of a host, so the project is placed first.
@@ -116,6 +116,7 @@ impl NodeApi {
 
         // From here on the steps see all services, also those that the request leaves alone.
         draft.merge()?;
+        Box::pin(draft.read_related()).await?;
         draft.connect()?;
         Box::pin(draft.validate()).await?;
         let data = Box::pin(draft.check_data(likely_host)).await?;
@@ -125,7 +126,8 @@ impl NodeApi {
         let may_change = !order.request.dry_run && !stops_for_user;
         let goes_on_record = may_change && !draft.needs_point;
         let is_dry = !goes_on_record;
-        let name_notes = Box::pin(self.claim_names(name, &draft.deployment.services, &all, is_dry)).await?;
+        let name_notes =
+            Box::pin(self.claim_names(name, &draft.deployment.services, draft.related.all(), is_dry)).await?;
         if goes_on_record {
             Box::pin(draft.prepare_records(&data)).await?;
         }
@@ -151,10 +153,9 @@ impl<'a> DeployDraft<'a> {
         name: &'a SessionId,
         order: &'a DeployOrder,
         deployer: &'a Deployer,
-        all: &'a [ProjectInfo],
+        info: Option<&'a ProjectInfo>,
         secrets_revision: u64,
     ) -> Self {
-        let info = all.iter().find(|info| info.project.name == *name);
         let known = info.map(|info| &*info.project);
         let deployment = Deployment {
             // The log refuses the deploy if the project has another revision by then. 0: it is new.
@@ -171,10 +172,10 @@ impl<'a> DeployDraft<'a> {
             order,
             request: &order.request,
             deployer,
-            all,
+            related: RelatedProjects::of(name, info),
             info,
             known,
-            neighbours: shared_networks::other_projects(name, all),
+            neighbours: Vec::new(),
             services: Vec::new(),
             deployment,
             policy: PolicyResult::default(),
@@ -192,7 +193,9 @@ impl<'a> DeployDraft<'a> {
         let provenance = self.provenance()?;
         self.refuse_other_origin(&provenance)?;
 
-        self.services = Box::pin(self.permitted_services()).await?;
+        self.read_services().await?;
+        Box::pin(self.read_related()).await?;
+        Box::pin(self.apply_limits()).await?;
         self.complete_routes().await?;
         let authorization = self.api.authorize_services(self.name, &self.services).await?;
         self.policy = authorization.policy;
@@ -250,39 +253,53 @@ impl<'a> DeployDraft<'a> {
         ))
     }
 
-    /// Reads the services of the request, and applies the client's limits to them. A *confined*
-    /// client lacks the permission `host`, so its services must not reach a host or what others
-    /// own.
-    async fn permitted_services(&self) -> Result<Vec<model::Service>, ApiError> {
-        let Self { api, name, request, deployer, all, known, .. } = *self;
-        let mut services = api.read_services(name, request, known).await?;
-        // Write the project's owner and the client's limits into the services.
-        api.mark_services(deployer, &mut services, known);
-
+    /// Reads the services of the request, and writes their owner, limits and walls into them.
+    async fn read_services(&mut self) -> Result<(), ApiError> {
+        let Self { api, name, request, deployer, known, .. } = *self;
+        self.services = Box::pin(api.read_services(name, request, known)).await?;
+        api.mark_services(deployer, &mut self.services, known);
         if api.core.formats.agreed() >= FormatLevel::V0_17 {
-            isolation::set_allowed_projects(&mut services, request, known)?;
+            isolation::set_allowed_projects(&mut self.services, request, known)?;
         }
-        isolation::refuse_taken_names(name, &services, all)?;
-        Box::pin(api.refuse_foreign_volumes(&services, request, known)).await?;
+        Ok(())
+    }
+
+    /// Reads the other projects that matter to the services, as far as steps have completed these.
+    async fn read_related(&mut self) -> Result<(), ApiError> {
+        let is_merged = self.services.is_empty();
+        let services = if is_merged { &self.deployment.services } else { &self.services };
+        self.related.cover(self.api, services).await?;
+        self.neighbours = shared_networks::other_projects(self.name, self.related.all());
+        Ok(())
+    }
+
+    /// Applies the client's limits to the services. A *confined* client lacks the permission
+    /// `host`, so its services must not reach a host or what others own.
+    async fn apply_limits(&mut self) -> Result<(), ApiError> {
+        let Self { api, name, request, deployer, known, .. } = *self;
+        let all = self.related.all();
+        let services = &mut self.services;
+        isolation::refuse_taken_names(name, services, all)?;
+        Box::pin(api.refuse_foreign_volumes(services, request, known)).await?;
 
         if let Some(project) = known {
             // Unchanged secrets keep their encrypted bytes, or their containers would be replaced.
-            api.core.group.with_state(|state| keep_sealed(state, &mut services, project));
+            api.core.group.with_state(|state| keep_sealed(state, services, project));
             if deployer.is_confined() {
                 // Refuse the deploy if a present service of the project can reach the host.
                 api.permit_takeover(project).await?;
             }
         }
         if deployer.is_confined() {
-            api.confine_services(name, &services, all).await?;
+            api.confine_services(name, services, all).await?;
         }
-        Ok(services)
+        Ok(())
     }
 
     /// Gives the routes their options, and marks those for a path that another project delegates.
     async fn complete_routes(&mut self) -> Result<(), ApiError> {
         web::add_route_options(&mut self.services, &self.order.routes)?;
-        mark_borrowed(self.name.as_str(), &mut self.services, self.all);
+        mark_borrowed(self.name.as_str(), &mut self.services, self.related.all());
 
         let has_options =
             self.services.iter().flat_map(|service| &service.web.routes).any(|route| route.has_options());
@@ -346,7 +363,7 @@ impl<'a> DeployDraft<'a> {
 
     /// Replaces the tags of images by digests, and makes the checks that need the digests.
     async fn pin_images(&mut self, likely_host: NodeId) -> Result<(), ApiError> {
-        let Self { api, name, request, deployer, all, known, .. } = *self;
+        let Self { api, name, request, deployer, known, .. } = *self;
         let is_automatic = api.commit.is_some();
         if is_automatic {
             // Nobody watches the deploy of a followed commit, so unchanged tags keep the digests of
@@ -358,7 +375,7 @@ impl<'a> DeployDraft<'a> {
 
         notes.extend(self.handle_moved_tags().await);
         notes.extend(jobs_and_hooks::schedule_notes(&self.services, known));
-        notes.extend(api.docker_hub_note(name.as_str(), &self.services, all));
+        notes.extend(api.docker_hub_note(name.as_str(), &self.services, self.related.all()));
         notes.extend(api.compose_notes(request, &self.services, likely_host).await);
 
         // A `pre_start` hook may have an image of its own, which the policy has not seen yet.
@@ -448,7 +465,8 @@ impl<'a> DeployDraft<'a> {
 
     /// Checks the complete services against each other, and against the other projects.
     async fn validate(&mut self) -> Result<(), ApiError> {
-        let Self { api, name, request, all, known, .. } = *self;
+        let Self { api, name, request, known, .. } = *self;
+        let all = self.related.all();
         // A version is a hash of the container's settings, so no later step may change those.
         set_versions(&mut self.deployment.services);
 
@@ -524,7 +542,7 @@ impl<'a> DeployDraft<'a> {
         if self.api.core.formats.agreed() >= FormatLevel::V0_17 {
             // Warn of services from before release 0.17.0 that are reachable from outside their
             // networks.
-            for open in isolation::still_open(self.name, services, self.all) {
+            for open in isolation::still_open(self.name, services, self.related.all()) {
                 notes.push(format!("{}; {}", open.what, open.remedy));
             }
         }

@@ -49,18 +49,10 @@ fn by_policy(key: &str, reason: String, setting: &str) -> KeyRefusal {
     (key.to_owned(), Refusal::Foreign { reason, hint })
 }
 
-/// The ports that a service takes on hosts, through the proxy or through the engine.
-fn host_ports(service: &model::Service) -> impl Iterator<Item = u16> {
-    let of_engine = service.container.ports.iter().filter_map(|port| port.host_port);
-    service.published.iter().map(|published| published.port).chain(of_engine)
-}
-
 /// Whether a service runs or builds an image in the repository of `tag`. The service `admin-web` of
 /// `shop` and `web` of `shop-admin` have the same one.
 fn uses_repository(service: &model::Service, tag: &ImageReference) -> bool {
-    let built = service.setup().builds().flat_map(|build| &build.tags);
-    let of_hooks = service.routine.pre_start.iter().filter_map(|hook| hook.image.as_ref());
-    built.chain(of_hooks).chain([&service.container.image]).any(|image| image.name() == tag.name())
+    service.repositories().any(|name| name == tag.name())
 }
 
 /// The paths of the project's folder that a service mounts.
@@ -342,8 +334,8 @@ impl NodeApi {
         let known = all.iter().filter(|info| info.project.name == *name);
         let present = Vec::from_iter(known.flat_map(|info| &info.project.services));
 
-        for port in host_ports(service) {
-            let has_port = present.iter().any(|old| host_ports(old).any(|old_port| old_port == port));
+        for port in service.host_ports() {
+            let has_port = present.iter().any(|old| old.host_ports().any(|old_port| old_port == port));
             if !has_port && !policy.sessions().may_publish(name.as_str(), port) {
                 return Err(by_policy(
                     "ports",

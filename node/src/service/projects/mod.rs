@@ -38,6 +38,7 @@ mod ports;
 mod problems;
 mod recoverability;
 mod redeploying;
+mod related;
 mod restore_checks;
 mod route_options;
 mod saved_logs;

@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use longshore_api::types::*;
+use longshore_core::NodeId;
 use longshore_model::container::FolderSource;
 use longshore_model::operations::{PolicyResult, SessionId};
 use longshore_model::projects::{self as model, *};
 
 use super::data_notes::OnDataNotes;
 use super::deploy_checks::{check_pinned, check_unique};
+use super::related::RelatedProjects;
 use super::secrets::secret_mount;
 use super::{changes, check_settled, chosen, conflict, isolation, networks, project_error, shared_networks};
 use crate::core::credentials::keep_sealed;
@@ -47,18 +49,31 @@ fn keep_present_state(service: &mut model::Service, project: &Project) {
     for source in &mut setup.data.sources {
         let mut present = project.services.iter().flat_map(|service| &service.setup().data.sources);
         let Some(today) = present.find(|today| today.path == source.path) else { continue };
-        // `only_adds`: the folder is updated from Git, but also has the user's own files, so hosts
-        // remove none.
-        if today.is_data || *today.only_adds || path_in_use(today, project) != path_in_use(source, project) {
-            source.clone_from(today);
+        *source = source_for_rollback(source, today, project.home);
+    }
+}
+
+/// The source that a folder has after a rollback to `earlier`, on the host `home`.
+fn source_for_rollback(earlier: &FolderSource, today: &FolderSource, home: Option<NodeId>) -> FolderSource {
+    // `only_adds`: the folder is updated from Git, but also has the user's own files, so hosts
+    // remove none.
+    if today.is_data || *today.only_adds {
+        return today.clone();
+    }
+    match (path_in_use(earlier, home), path_in_use(today, home)) {
+        (then, now) if then == now => earlier.clone(),
+        // The containers have got a copy since, as by a restore. That takes the earlier files.
+        (_, None) if earlier.archive.is_some() => {
+            FolderSource { archive: earlier.archive.clone(), ..today.clone() }
         }
+        _ => today.clone(),
     }
 }
 
 /// The path of the user's own folder, if containers use that. On another host they have a copy.
-fn path_in_use<'a>(source: &'a FolderSource, project: &Project) -> Option<&'a str> {
+fn path_in_use(source: &FolderSource, home: Option<NodeId>) -> Option<&str> {
     let (host, path) = source.in_place.as_ref()?;
-    project.home.is_none_or(|home| home == *host).then_some(path)
+    home.is_none_or(|home| home == *host).then_some(path)
 }
 
 /// The deploy to which a rollback returns: the one with the number `to`, or else the last good one
@@ -243,8 +258,9 @@ impl NodeApi {
         let to = rollback_target(project, to)?.revision;
         let mut new = self.earlier_deployment(project, to).await?;
 
-        let all = self.router.projects().await.map_err(router_error)?;
-        self.check_earlier(&mut new.services, info, &all).await?;
+        let mut related = RelatedProjects::of(name, Some(info));
+        Box::pin(related.cover(self, &new.services)).await?;
+        self.check_earlier(&mut new.services, info, related.all()).await?;
         let policy = self.authorize_deployed(name, new.services.clone()).await?;
 
         let mut notes = self.rollback_notes(project, to).await?;
@@ -263,7 +279,7 @@ impl NodeApi {
         // Nothing is changed before this line.
         let is_dry = on_data_notes.stops_at(&data_notes);
         // Claims the domain names of the services' routes. A dry run only checks them.
-        notes.extend(Box::pin(self.claim_names(name, &new.services, &all, is_dry)).await?);
+        notes.extend(Box::pin(self.claim_names(name, &new.services, related.all(), is_dry)).await?);
         if is_dry {
             let unchanged = DeployView {
                 project: name.to_string(),
@@ -378,5 +394,36 @@ impl NodeApi {
             notes.push(format!("automatic deploys wait for `longshore resume {name}`"));
         }
         Ok(notes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use longshore_model::operations::BuildContext;
+
+    use super::*;
+
+    const HOME: NodeId = NodeId(1);
+
+    fn folder(files: u8, own_path: Option<&str>) -> FolderSource {
+        FolderSource {
+            path: "site".to_owned(),
+            archive: Some(BuildContext { digest: [files; 32], bytes: 1, holder: HOME }),
+            is_versioned: own_path.is_none(),
+            in_place: own_path.map(|path| (HOME, path.to_owned())),
+            ..FolderSource::default()
+        }
+    }
+
+    #[test]
+    fn rollback_brings_earlier_files_to_a_copy_but_not_to_data_or_a_folder_of_the_user() {
+        let rolled_back = |earlier, today| source_for_rollback(&earlier, &today, Some(HOME));
+        assert_eq!(rolled_back(folder(1, None), folder(2, None)), folder(1, None));
+        assert_eq!(rolled_back(folder(1, Some("/srv/site")), folder(2, None)), folder(1, None));
+
+        let in_place = folder(2, Some("/srv/site"));
+        assert_eq!(rolled_back(folder(1, None), in_place.clone()), in_place);
+        let data = FolderSource { is_data: true, ..folder(2, None) };
+        assert_eq!(rolled_back(folder(1, None), data.clone()), data);
     }
 }

@@ -6,9 +6,9 @@ use longshore_model::operations::SessionId;
 use longshore_model::projects::{Deployment, SavedProject};
 
 use super::deploy_checks::check_unique;
+use super::related::RelatedProjects;
 use super::{isolation, networks, project_error, shared_networks};
 use crate::service::NodeApi;
-use crate::service::keys::router_error;
 
 impl NodeApi {
     /// Checks a saved project, since other projects may have taken its ports and names after the
@@ -22,17 +22,20 @@ impl NodeApi {
         is_dry: bool,
     ) -> Result<Vec<String>, ApiError> {
         let services = &saved.services;
-        let all = self.router.projects().await.map_err(router_error)?;
-        let present = all.iter().find(|info| info.project.name == *name);
+        let present = self.project_to_replace(name).await?;
+        let present = present.as_ref();
+        let mut related = RelatedProjects::of(name, present);
+        Box::pin(related.cover(self, services)).await?;
+        let all = related.all();
 
         let deployment = Deployment { services: services.clone(), ..Deployment::default() };
         deployment.check(name).map_err(|error| project_error(name, error))?;
-        isolation::refuse_taken_names(name, services, &all)?;
-        check_unique(name, services, &all)
+        isolation::refuse_taken_names(name, services, all)?;
+        check_unique(name, services, all)
             .map_err(|error| error.hint("change or remove that project, or restore a copy with --as NAME"))?;
-        networks::check_changed_settings(services, present, &shared_networks::other_projects(name, &all))?;
+        networks::check_changed_settings(services, present, &shared_networks::other_projects(name, all))?;
 
-        Box::pin(self.claim_names(name, services, &all, is_dry)).await?;
+        Box::pin(self.claim_names(name, services, all, is_dry)).await?;
         if !is_dry {
             self.reserve_caches(name, services).await?;
         }
