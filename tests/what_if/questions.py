@@ -63,6 +63,14 @@ def check_no_output_has_a_secret_and_the_scenario_has_no_name(hosts):
     assert plan["faults"] and "not your fleet" in plan["description"]
 
 
+def check_line_of_one_project_is_that_of_the_whole_fleet(hosts):
+    def brief(query):
+        return {it["project"]: [it["host"], it["brief"]] for it in hosts.ask_node(f"/v1/what-if/projects{query}")}
+
+    same(sorted(whole := brief("")), ["shop", "site"])
+    same(brief("?project=shop") | brief("?project=site") | brief("?project=unknown"), whole)
+
+
 def check_printed_fix_removes_the_finding_and_the_forecast_comes_true(hosts):
     answer = hosts.type("what-if dies p3 --max-loss 2m --max-down 80s", 1)
     says(answer, "If p3 dies, 2 of 2 projects stop. 1 comes back by itself.", "all of volume shop_data")

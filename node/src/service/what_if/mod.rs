@@ -2,6 +2,7 @@
 //!
 //! Must never: write to a log, or open a secret.
 
+mod applications;
 mod supplies;
 mod survey;
 
@@ -47,7 +48,9 @@ impl WhatIfService for NodeApi {
     }
 
     async fn host_losses(&self, query: HostLossQuery) -> Result<Vec<HostLoss>, ApiError> {
-        self.foresee(Detail::Projects, move |fleet| host_losses(fleet, query.project.as_deref())).await
+        let only = query.project.as_ref().and_then(|name| name.parse().ok());
+        let detail = only.map_or(Detail::Projects, Detail::Project);
+        self.foresee(detail, move |fleet| host_losses(fleet, query.project.as_deref())).await
     }
 
     async fn fleet_scenario(&self) -> Result<FleetScenario, ApiError> {

@@ -9,11 +9,8 @@ use longshore_api::types::ApiError;
 use longshore_api::what_if::words::listed;
 use longshore_core::detector::PeerState;
 use longshore_core::{GroupId, NodeId, Runtime};
-use longshore_model::operations::{CopyState, Kept, SessionId};
-use longshore_model::partition::PartitionId;
-use longshore_model::projects::{Hosts, Project, cache_name};
-use longshore_model::rehearsal::Rehearsal;
-use longshore_model::sessions::Session;
+use longshore_model::operations::{CopyState, SessionId};
+use longshore_model::projects::Hosts;
 use longshore_what_if::{Application, Fleet, Front, Group, service_of};
 
 use crate::fleet::presence::thresholds::{PROJECTS_MOVE_AFTER, RUNS_MOVE_AFTER};
@@ -26,10 +23,12 @@ const ASKED_AT_ONCE: usize = 32;
 /// For all groups, and again for all hosts.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// How much a survey asks the hosts.
-#[derive(Clone, Copy, PartialEq)]
+/// How much a survey asks the groups and the hosts.
+#[derive(PartialEq)]
 pub(super) enum Detail {
-    /// Enough to tell what stops and what is lost. It does not measure memory, or ask guards.
+    /// As `Projects`, but leaves out those that cannot change what happens to this one.
+    Project(SessionId),
+    /// Enough to tell what stops and what is lost. It asks no guard or proxy, and measures no memory.
     Projects,
     Full,
 }
@@ -43,23 +42,22 @@ pub(super) async fn answers<T>(questions: Vec<BoxFuture<'_, Option<T>>>) -> Vec<
 impl NodeApi {
     pub(super) async fn survey_fleet(&self, detail: Detail) -> Result<Fleet, ApiError> {
         let is_current = self.linearize_briefly().await;
-        let (mut fleet, mut all) = (self.known_here()?, Vec::new());
-        let mut unread =
-            BTreeSet::from_iter(fleet.groups.keys().copied().filter(|it| *it != GroupId::CONTROL));
-        let asked = unread
-            .iter()
-            .filter(|it| !self.router.has_lost_quorum(**it))
-            .map(|it| self.read_group(*it).boxed());
-        for (group, keys, applications) in answers(asked.collect()).await {
-            unread.remove(&group);
-            fleet.groups.entry(group).or_default().keys = keys;
-            all.extend(applications);
-        }
-        let measured = if detail == Detail::Full { &all[..] } else { &[] };
+        let mut fleet = self.known_here()?;
+        let few = match &detail {
+            Detail::Project(name) => self.project_with_companions(name).await,
+            Detail::Projects | Detail::Full => None,
+        };
+        let (mut all, unread) = match few {
+            Some(few) => (few, BTreeSet::new()),
+            None => self.read_groups(&mut fleet).await,
+        };
+
+        let is_full = detail == Detail::Full;
+        let measured = if is_full { &all[..] } else { &[] };
         let (memory, unguarded, front, supplies) = join4(
             self.memory_in(measured),
             self.unguarded(measured),
-            self.survey_front(&fleet.hosts),
+            async { if is_full { self.survey_front(&fleet.hosts).await } else { Front::default() } },
             self.supplies_of(&all),
         )
         .await;
@@ -74,6 +72,25 @@ impl NodeApi {
             "the control group does not answer, so hosts and replicas may have changed.".to_owned()
         }));
         Ok(fleet)
+    }
+
+    /// Returns all applications, and the groups that have not answered. Notes the number of each
+    /// group's keys in `fleet`.
+    async fn read_groups(&self, fleet: &mut Fleet) -> (Vec<Application>, BTreeSet<GroupId>) {
+        let mut unread =
+            BTreeSet::from_iter(fleet.groups.keys().copied().filter(|it| *it != GroupId::CONTROL));
+        let asked = unread
+            .iter()
+            .filter(|it| !self.router.has_lost_quorum(**it))
+            .map(|it| self.read_group(*it).boxed());
+
+        let mut all = Vec::new();
+        for (group, keys, applications) in answers(asked.collect()).await {
+            unread.remove(&group);
+            fleet.groups.entry(group).or_default().keys = keys;
+            all.extend(applications);
+        }
+        (all, unread)
     }
 
     fn known_here(&self) -> Result<Fleet, ApiError> {
@@ -125,44 +142,6 @@ impl NodeApi {
             .filter(|(_, names, _)| !names.is_empty())
             .map(|(what, names, so)| format!("{what} {}; {so}.", listed(&names)))
             .collect()
-    }
-
-    /// With the number of its keys.
-    async fn read_group(&self, group: GroupId) -> Option<(GroupId, u64, Vec<Application>)> {
-        let (router, groups) = (&self.router, self.router.groups().ok()?);
-        let first = PartitionId(*groups.partitions_of(group)?.start());
-        let mut all: BTreeMap<SessionId, (Option<Project>, Vec<Kept>)> = BTreeMap::new();
-        let status = router.status(group).await.ok()?;
-        let (mut now, mut sessions) = (status.time, BTreeMap::new());
-        for run in router.kept_at(first).await.ok()? {
-            all.entry(run.session.clone()).or_default().1.push(run);
-        }
-        // Its runs are of the same moment as its record.
-        for info in router.projects_of(&[group]).await.ok()? {
-            let (project, runs) = all.entry(info.project.name.clone()).or_default();
-            runs.retain(|it| it.service().is_none() && !it.is_one_off());
-            runs.extend(info.runs.into_iter().chain(info.one_offs.0));
-            (*project, now) = (Some(info.project.into_inner()), now.max(info.now));
-        }
-        for info in router.sessions_at(first, None).await.ok()? {
-            now = now.max(info.now);
-            sessions.insert(info.session.name.clone(), info.session);
-        }
-        let applications = all.into_iter().map(|(name, (project, runs))| {
-            let caches =
-                project.iter().flat_map(|it| &it.services).filter(|it| it.cache.is_some()).filter_map(|it| {
-                    let partition = self.core.group.with_state(|state| {
-                        Some(state.wholes.get(&cache_name(name.as_str(), &it.name))?.partition)
-                    })?;
-                    Some((it.name.clone(), groups.group_of(partition)))
-                });
-            let (caches, session) =
-                (caches.collect(), sessions.remove(&name).unwrap_or_else(|| Session::named(name)));
-            let copy =
-                Rehearsal { unix_ms: Runtime::unix_time_ms(), ..Rehearsal::new(session, project, runs, now) };
-            Application { caches, ..Application::new(copy, group) }
-        });
-        Some((group, status.keys.keys, applications.collect()))
     }
 
     /// For each container: the place of its application, its service, and its bytes.
