@@ -47,9 +47,10 @@ fn many_files_are_restored_by_several_threads_and_each_is_read_back() {
 
 #[test]
 fn long_list_of_files_is_cut_as_if_it_were_encoded_at_once() {
-    let ((source, volume, _), mut store) = (memory(), Store::default());
+    let (source, volume) = folder();
+    let mut store = Store::default();
     for number in 0..12_000 {
-        source.put(&blake3::hash(&noise(number, 8)).to_hex(), vec![1]);
+        fs::write(source.path().join(blake3::hash(&noise(number, 8)).to_hex().as_str()), [1]).unwrap();
     }
     let (point, _) = store.point(&volume, None);
     let (root, trees) = store.load(point).unwrap();
