@@ -137,7 +137,7 @@ def times_of_a_line(options: Options, mib: int, source: Source) -> list[list[flo
         published = f"{hosts.registry}/shop-web:latest"
         web = {"network_mode": "none", "healthcheck": {"test": ["CMD", "cat", "/version"]}}
         file = hosts.folder / "shop.json"
-        origin = {"image": published} if source == "a registry" else {"build": str(context)}
+        origin = {"image": published, "pull_policy": "always"} if source == "a registry" else {"build": str(context)}
         file.write_text(json.dumps({"name": "shop", "services": {"web": web | origin}}))
         # Debian's client needs no plugin for BuildKit.
         with_buildkit = ["DOCKER_BUILDKIT=1", f"PATH=/usr/bin:{os.environ['PATH']}"]
@@ -151,7 +151,7 @@ def times_of_a_line(options: Options, mib: int, source: Source) -> list[list[flo
             if source == "a laptop":
                 printed = hosts.type_beside(laptop, f"up -f {file} --build local", *with_buildkit)
             else:
-                printed = hosts.type(f"up -f {file} {'--build' if source == 'a host' else '--pull always'}")
+                printed = hosts.type(f"up -f {file}" + (" --build" if source == "a host" else ""))
             require("warning" not in printed, printed)
 
         def with_docker() -> None:
@@ -162,12 +162,18 @@ def times_of_a_line(options: Options, mib: int, source: Source) -> list[list[flo
             hosts.docker(laptop, "rm", "--force", "web")
             hosts.docker(laptop, "run", "--detach", "--name", "web", "--network", "none", published)
 
+        def layers_of(engine: int, image_id: str) -> object:
+            """Names and ids of one image differ between hosts."""
+            return hosts.ask_engine(engine, f"/images/{image_id}/json").get("RootFS")
+
         def until_at_rest(version: str) -> None:
             """The standby loads the image after `up` has ended. That must not slow down the next measurement."""
             hosts.until_copied("shop-web", LONG_S)
             standby = int(eventually(lambda: hosts.view("ls shop")["standby"], LONG_S).removeprefix("p"))
-            image = hosts.ask_engine(hosts.home("shop"), "/containers/json")[0]["Image"]
-            eventually(lambda: hosts.docker(standby, "images", "--quiet", image), LONG_S)
+            home = hosts.home("shop")
+            running = layers_of(home, hosts.ask_engine(home, "/containers/json")[0]["ImageID"])
+            listed = partial(hosts.ask_engine, standby, "/images/json")
+            eventually(lambda: any(layers_of(standby, it["Id"]) == running for it in listed()), LONG_S)
             same(list(hosts.versions("shop").values()), [version])
             os.sync()
 
