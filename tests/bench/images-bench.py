@@ -179,7 +179,7 @@ def times_of_a_line(options: Options, mib: int, source: Source) -> list[list[flo
 
         rounds = []
         for version in map(str, range(1 + LINE_ROUNDS)):
-            # Each gets a change of its own, since a build on the laptop would find the other's result.
+            # With the same change, the laptop's second build would be cached.
             change(f"{version} for Docker")
             theirs = seconds(with_docker)
             change(version)

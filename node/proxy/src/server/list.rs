@@ -31,7 +31,9 @@ impl Server {
     }
 
     pub(super) async fn set_list(&mut self, mut list: List) {
-        if let Some(last) = self.list.as_ref().filter(|_| list.routes.keeps_forwarding) {
+        if list.routes.keeps_forwarding
+            && let Some(last) = &self.list
+        {
             list.routes.forwarding.clone_from(&last.routes.forwarding);
             list.routes.default_ip = last.routes.default_ip;
         }

@@ -16,7 +16,8 @@ impl Server {
     /// another program has removed rules or addresses.
     pub(super) async fn reconcile(&mut self, verifies: bool) {
         let Some(list) = self.list.clone() else { return };
-        let (shared, table) = (self.shared.clone(), self.shared.router.table());
+        let shared = self.shared.clone();
+        let table = shared.router.table();
         if verifies {
             let is_wanted =
                 table.is_transparent || (list.routes.is_transparent && self.hides_clients.is_some());
@@ -33,7 +34,8 @@ impl Server {
         problems.extend(self.addresses.collision(&table.addresses).await);
         self.certificates.serve(&list.routes.ingress.certificates, &shared.http.tls).await;
         problems.extend(self.certificates.problem.clone());
-        let (has_names, mut name_problems) = (!table.addresses.is_empty(), Vec::new());
+        let has_names = !table.addresses.is_empty();
+        let mut name_problems = Vec::new();
         if has_names {
             name_problems.extend(shared.resolver.set_upstreams(&list.setup.upstreams).err());
         }
@@ -63,9 +65,11 @@ impl Server {
         } else if self.has_sockets {
             return Ok(());
         }
+        let mut wanted: BTreeSet<_> = table.addresses.iter().copied().collect();
         // Without its rules, a stable address would lead to the host's own programs.
-        let stable = routes.forwarding.served().filter(|_| self.forwarder.works());
-        let wanted = table.addresses.iter().copied().chain(stable).collect();
+        if self.forwarder.works() {
+            wanted.extend(routes.forwarding.served());
+        }
         let mut served = self.addresses.set(&wanted).await;
         let mut binds: BTreeSet<Bind> = table.published().map(|(bind, _)| bind).collect();
         self.listeners.open(&binds, table, &self.shared).await;

@@ -28,7 +28,8 @@ const PATIENCE: Duration = Duration::from_secs(4);
 pub(super) enum Detail {
     /// As `Projects`, but leaves out those that cannot change what happens to this one.
     Project(SessionId),
-    /// Enough to tell what stops and what is lost. It asks no guard or proxy, and measures no memory.
+    /// Enough to tell what stops and what is lost. It asks no guard or proxy, and measures no
+    /// memory.
     Projects,
     Full,
 }

@@ -117,7 +117,10 @@ async fn large_image_in_containerd(variables: &Variables, image: &ImageReference
     // The classic store calls its driver `overlay2`.
     let has_snapshotter = found.graph_driver.is_some_and(|driver| driver.name == "overlayfs");
     let is_in_containerd = found.descriptor.is_some() || has_snapshotter;
-    found.id.parse().ok().filter(|_| is_in_containerd && found.size >= IMAGE_BYTES_MIN)
+    if !is_in_containerd || found.size < IMAGE_BYTES_MIN {
+        return None;
+    }
+    found.id.parse().ok()
 }
 
 /// A command whose failure does not concern the user.
