@@ -1,6 +1,6 @@
 //! Types for containers, images, volumes, events and process I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +60,13 @@ pub struct Container {
     pub ports: Vec<String>,
     /// `healthy` or `unhealthy`; `None` without a health check or before its first result.
     pub health: Option<String>,
+}
+
+impl Container {
+    /// Whether `keys` has its id or its name.
+    pub fn is_among(&self, keys: &BTreeSet<String>) -> bool {
+        keys.contains(&self.id) || keys.contains(&self.name)
+    }
 }
 
 /// An image as the engine lists it.
@@ -297,6 +304,8 @@ pub struct ContainerDetails {
     pub last_start_unix_ms: Option<u64>,
     /// Its first process. `None`: it does not run.
     pub pid: Option<u32>,
+    /// The file to which the engine appends its output. Only the log driver `json-file` names one.
+    pub log_file: Option<String>,
     /// The containers whose network, processes or IPC it shares.
     pub joined: Vec<String>,
     pub health_check: Option<HealthCheck>,

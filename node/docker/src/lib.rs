@@ -366,6 +366,22 @@ pub trait ContainerEngine: Send + Sync + 'static {
     fn inspect_container(&self, container: &str) -> BoxFuture<'_, Result<Option<Container>, EngineError>>;
     /// Lists all containers, including stopped ones, sorted by name.
     fn list_containers(&self) -> BoxFuture<'_, Result<Vec<Container>, EngineError>>;
+    /// Lists the containers with these ids or names, and all that do not run, sorted by name.
+    fn list_changed_containers(
+        &self,
+        keys: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<Vec<Container>, EngineError>> {
+        Box::pin(async move {
+            let mut containers = self.list_containers().await?;
+            containers.retain(|it| it.is_among(&keys) || it.state != ContainerState::Running);
+            Ok(containers)
+        })
+    }
+    /// Like [`Self::list_containers`], but may miss what another program has just done to a
+    /// container that runs. An event then follows. The node's own engine makes this much cheaper.
+    fn list_recent_containers(&self) -> BoxFuture<'_, Result<Vec<Container>, EngineError>> {
+        self.list_containers()
+    }
     /// Returns the resource usage of a running container.
     fn usage(&self, container: &str) -> BoxFuture<'_, Result<Usage, EngineError>>;
     /// Lists all images except intermediate ones, sorted by id.

@@ -5,9 +5,8 @@ use std::time::Duration;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, MountType};
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
-    KillContainerOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions, LogsOptionsBuilder,
-    RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptionsBuilder,
-    WaitContainerOptionsBuilder,
+    KillContainerOptionsBuilder, ListVolumesOptions, LogsOptionsBuilder, RemoveContainerOptionsBuilder,
+    StartContainerOptions, StopContainerOptionsBuilder, WaitContainerOptionsBuilder,
 };
 use futures_util::StreamExt;
 
@@ -206,23 +205,6 @@ impl BollardEngine {
     pub(super) async fn one_container(&self, key: &str) -> Result<Option<Container>, EngineError> {
         let connection = self.connect().await?;
         Ok(self.find(&connection, key).await?.map(convert::container))
-    }
-
-    pub(super) async fn containers(&self) -> Result<Vec<Container>, EngineError> {
-        let connection = self.connect().await?;
-        let options = ListContainersOptionsBuilder::new().all(true).build();
-        let listed = self.query(connection.docker.list_containers(Some(options))).await?.unwrap_or_default();
-        let mut containers = Vec::with_capacity(listed.len());
-        for summary in listed {
-            let id = summary.id.clone().unwrap_or_default();
-            match convert::listed_container(summary) {
-                Some(container) => containers.push(container),
-                // The container may have been removed in the meantime.
-                None => containers.extend(self.find(&connection, &id).await?.map(convert::container)),
-            }
-        }
-        containers.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(containers)
     }
 
     pub(super) async fn volumes(&self) -> Result<Vec<ListedVolume>, EngineError> {

@@ -19,6 +19,7 @@ mod grpc;
 mod images;
 #[cfg(test)]
 mod images_tests;
+mod listings;
 #[cfg(test)]
 mod mocked;
 mod mounts;
@@ -370,6 +371,13 @@ impl ContainerEngine for BollardEngine {
 
     fn list_containers(&self) -> BoxFuture<'_, Result<Vec<Container>, EngineError>> {
         Box::pin(self.containers())
+    }
+
+    fn list_changed_containers(
+        &self,
+        keys: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<Vec<Container>, EngineError>> {
+        Box::pin(self.changed_containers(keys))
     }
 
     fn usage(&self, container: &str) -> BoxFuture<'_, Result<Usage, EngineError>> {

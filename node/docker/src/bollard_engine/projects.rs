@@ -138,6 +138,7 @@ fn details_of(found: ContainerInspectResponse, now: Duration) -> ContainerDetail
     ContainerDetails {
         state: present,
         pid: state.pid.and_then(|it| it.try_into().ok()).filter(|_| is_running),
+        log_file: found.log_path.filter(|path| !path.is_empty()),
         endpoints: networks.iter().filter_map(endpoint).collect(),
         unhealthy_ms: failing.map(|(check, failures)| unhealthy_for(check, failures).as_millis() as u64),
         udp_ports: settings.ports.as_ref().map(udp_ports).unwrap_or_default(),

@@ -159,7 +159,23 @@ impl Suite<'_> {
     pub(super) async fn listed(&self, id: &str) -> Container {
         let listed = self.engine.list_containers().await.expect("a list");
         assert!(listed.is_sorted_by_key(|container| container.name.clone()), "{listed:?}");
-        listed.into_iter().find(|container| container.id == id).expect("the container is listed")
+        let container = listed.into_iter().find(|it| it.id == id).expect("the container is listed");
+        self.is_listed_as_changed(&container).await;
+        container
+    }
+
+    async fn is_listed_as_changed(&self, container: &Container) {
+        let missing = "0".repeat(container.id.len());
+        let part_of_the_name = container.name[1..].to_owned();
+        let is_running = container.state == ContainerState::Running;
+        for (keys, is_expected) in [
+            ([container.id.clone(), missing.clone()], true),
+            ([container.name.clone(), missing.clone()], true),
+            ([part_of_the_name, missing], !is_running),
+        ] {
+            let changed = self.engine.list_changed_containers(keys.clone().into()).await.expect("a list");
+            assert_eq!(changed.iter().any(|it| it.id == container.id), is_expected, "{keys:?}");
+        }
     }
 
     async fn start_stop_and_remove_are_idempotent(&self) {

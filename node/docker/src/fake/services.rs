@@ -28,6 +28,7 @@ impl FakeEngine {
         Ok(Some(ContainerDetails {
             state: found.state,
             pid: None,
+            log_file: None,
             endpoints: Default::default(),
             address: is_up.then(|| [172, 17, 0, 2].into()),
             way_back: is_up.then(Default::default),

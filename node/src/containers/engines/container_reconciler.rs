@@ -161,7 +161,7 @@ impl ContainerReconciler {
     async fn reconcile(self: &Arc<Self>) -> Duration {
         // Read this before listing the containers: those expected already existed then.
         let expected = self.expected.take();
-        let containers = match self.engine.list_containers().await {
+        let containers = match self.engine.list_recent_containers().await {
             Ok(containers) => containers,
             Err(error) => {
                 tracing::debug!(%error, "cannot list containers for reconciliation; retrying");

@@ -274,8 +274,9 @@ impl Hosting {
             None => {
                 let default_ip = Runtime::timeout(LISTING_TIMEOUT, self.parts.host.default_ip()).await;
                 *self.local.default_ip.lock() = default_ip.map_err(silent)??;
-                found =
-                    Runtime::timeout(LISTING_TIMEOUT, engine.list_containers()).await.map_err(silent)??
+                found = Runtime::timeout(LISTING_TIMEOUT, engine.list_recent_containers())
+                    .await
+                    .map_err(silent)??
             }
         }
         for mut container in found {

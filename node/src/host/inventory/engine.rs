@@ -262,6 +262,17 @@ impl ContainerEngine for TrackedEngine {
         self.observed(EngineCall::List, LIST_SUSPECT_AFTER, self.engine.list_containers())
     }
 
+    fn list_changed_containers(
+        &self,
+        keys: BTreeSet<String>,
+    ) -> BoxFuture<'_, Result<Vec<Container>, EngineError>> {
+        self.observed(EngineCall::List, LIST_SUSPECT_AFTER, self.engine.list_changed_containers(keys))
+    }
+
+    fn list_recent_containers(&self) -> BoxFuture<'_, Result<Vec<Container>, EngineError>> {
+        Box::pin(self.inventory.recent.list(self))
+    }
+
     fn usage(&self, container: &str) -> BoxFuture<'_, Result<Usage, EngineError>> {
         self.observed(EngineCall::Inspect, FIND_SUSPECT_AFTER, self.engine.usage(container))
     }

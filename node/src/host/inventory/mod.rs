@@ -13,6 +13,8 @@
 //! leaves a call unanswered, it is suspected to hang: until its next reply or event, the rows count
 //! as its last known state.
 //!
+//! The same marks keep [`recent`] up to date, a listing for those who act on containers.
+//!
 //! Must never: take precedence over the engine (rows are for display and decide nothing), delay a
 //! call to the engine, or keep its rows in memory.
 
@@ -21,6 +23,7 @@ mod engine;
 mod engine_health;
 mod inventory_table;
 mod items;
+mod recent;
 #[cfg(test)]
 mod recorded_tests;
 mod rows;
@@ -40,6 +43,7 @@ use engine::TrackedEngine;
 use engine_health::EngineHealth;
 use inventory_table::InventoryTable;
 pub(crate) use items::Item;
+use recent::RecentContainers;
 pub(crate) use rows::Rows;
 pub(crate) use shared_queries::EngineQueryError;
 use store::Store;
@@ -73,6 +77,7 @@ pub(crate) struct Inventory {
     containers: Arc<InventoryTable<Container>>,
     images: Arc<InventoryTable<ListedImage>>,
     volumes: Arc<InventoryTable<ListedVolume>>,
+    recent: RecentContainers,
     counters: Arc<Counters>,
 }
 
@@ -94,6 +99,7 @@ impl Inventory {
             engine,
             store,
             engine_health,
+            recent: RecentContainers::default(),
             counters,
         })
     }
@@ -151,6 +157,7 @@ impl Inventory {
 
     /// Handles an event of the engine. Returns at once.
     pub(crate) fn hear(&self, event: &EngineEvent) {
+        self.recent.hear(event);
         let now_ms = Runtime::unix_time_ms();
         match event {
             EngineEvent::Changed(changed) => {
@@ -176,6 +183,7 @@ impl Inventory {
     /// Marks something as changed. Later listings wait until the engine has been asked about it.
     /// Returns at once.
     fn mark_changed(&self, changed: Changed) {
+        self.recent.mark(&changed);
         match changed {
             Changed::Everything => {
                 self.containers.dirty_keys().mark_all();

@@ -1,6 +1,7 @@
 //! Tests of the inventory with a fake engine.
 
 mod failures;
+mod recent;
 
 use longshore_core::Runtime;
 use longshore_model::container::ContainerSpec;
