@@ -52,7 +52,7 @@ pub use options::{NodeOptions, VERSION};
 pub use outside::{CommitDeploy, GitAccess, GitError, GitHead, GitRemotes, WebReply, WebRequest, Webhooks};
 pub use project_data::{DataHost, FolderState, Located};
 pub(crate) use projects::Sequential;
-pub use projects::{HostResult, InUse, Place, PortConnection, ProjectHost, proxy};
+pub use projects::{HostResult, InUse, LogStamp, Place, PortConnection, ProjectHost, proxy};
 #[cfg(any(test, feature = "testing"))]
 pub use projects_conformance::project_host_conforms;
 pub use secure_api::{OnRefused, SecureApi};

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use longshore_model::container::{Attachment, NetworkSpec, SecretMount, VolumeSpec};
 pub use longshore_proxy as proxy;
@@ -21,6 +22,13 @@ pub type HostResult<'a, T> = BoxFuture<'a, Result<T, EngineError>>;
 pub trait PortConnection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> PortConnection for T {}
+
+/// The state of a container's log file. It changes with each new line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogStamp {
+    pub bytes: u64,
+    pub modified: SystemTime,
+}
 
 /// A file or folder that a host keeps for a project.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,6 +153,10 @@ pub trait ProjectHost: Send + Sync + 'static {
     /// The TCP ports on which a container takes connections from others, if this host can tell.
     fn listening_ports(&self, container: &str, details: &ContainerDetails)
     -> BoxFuture<'_, Option<Vec<u16>>>;
+    /// `None`: this host cannot tell whether the container has printed more.
+    fn log_stamp(&self, _details: &ContainerDetails) -> BoxFuture<'_, Option<LogStamp>> {
+        Box::pin(std::future::ready(None))
+    }
     /// Connects to a TCP port of a running container, and never to anything else.
     fn connect_to_port<'a>(
         &'a self,

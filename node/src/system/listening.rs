@@ -1,22 +1,87 @@
 //! Reads in `/proc` on which ports a container listens. A connection as a test would appear in its
 //! log, and some servers block the hosts that send such.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::IpAddr;
+use std::time::Duration;
+
+use longshore_core::Instant;
+use parking_lot::Mutex;
 
 /// The kernel lists the listeners first, so the other sockets need not be read.
 const ROWS_MAX: usize = 1_024;
 const LISTENS: &str = "0A";
+/// How long a reading stands in for the next ones, while the container has as many sockets.
+const READING_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// Blocks. `None`: the process is not the container's, as for a node in a container of its own.
-pub(super) fn ports_of(container: &str, pid: u32) -> Option<Vec<u16>> {
-    fs::read_to_string(format!("/proc/{pid}/cgroup")).ok().filter(|it| it.contains(container))?;
+/// How many TCP sockets a container has of IPv4, and of IPv6. `None`: the kernel does not tell.
+type SocketCounts = [Option<u32>; 2];
+
+/// For a table of sockets, the kernel walks a hash table that grows with the host's memory. That
+/// takes milliseconds, and a deploy asks many times a second. The counts cost next to nothing.
+#[derive(Debug, Default)]
+pub(super) struct Listeners {
+    /// By the container's first process.
+    readings: Mutex<BTreeMap<u32, Reading>>,
+}
+
+#[derive(Debug)]
+struct Reading {
+    at: Instant,
+    counts: SocketCounts,
+    ports: Vec<u16>,
+}
+
+impl Listeners {
+    /// Blocks. `None`: the process is not the container's, as for a node in a container of its own.
+    pub(super) fn ports_of(&self, container: &str, pid: u32) -> Option<Vec<u16>> {
+        fs::read_to_string(format!("/proc/{pid}/cgroup")).ok().filter(|it| it.contains(container))?;
+        let count_in = |file| tcp_sockets(&fs::read_to_string(format!("/proc/{pid}/net/{file}")).ok()?);
+        let counts = ["sockstat", "sockstat6"].map(count_in);
+        self.recent_or_new(pid, counts, || read_tables(pid, counts))
+    }
+
+    fn recent_or_new(
+        &self,
+        pid: u32,
+        counts: SocketCounts,
+        read: impl FnOnce() -> Option<Vec<u16>>,
+    ) -> Option<Vec<u16>> {
+        let at = Instant::now();
+        {
+            let mut readings = self.readings.lock();
+            readings.retain(|_, reading| reading.at.elapsed() < READING_AGE_MAX);
+            if let Some(reading) = readings.get(&pid).filter(|reading| reading.counts == counts) {
+                return Some(reading.ports.clone());
+            }
+        }
+        let ports = read()?;
+        self.readings.lock().insert(pid, Reading { at, counts, ports: ports.clone() });
+        Some(ports)
+    }
+}
+
+/// Finds the count in a line such as `TCP6: inuse 2`.
+fn tcp_sockets(sockstat: &str) -> Option<u32> {
+    let line = sockstat.lines().find(|line| line.starts_with("TCP"))?;
+    let ["inuse", count, ..] = Vec::from_iter(line.split_whitespace().skip(1))[..] else { return None };
+    count.parse().ok()
+}
+
+fn read_tables(pid: u32, [of_ipv4, of_ipv6]: SocketCounts) -> Option<Vec<u16>> {
     let open = |table: &str| File::open(format!("/proc/{pid}/net/{table}")).ok();
-    // A kernel without IPv6 lacks the second table.
-    let tables = [open("tcp")?].into_iter().chain(open("tcp6"));
-    let rows = tables.flat_map(|it| BufReader::new(it).lines().map_while(Result::ok).take(ROWS_MAX));
-    Some(rows.filter_map(|row| open_port(&row)).collect())
+    let mut tables = Vec::new();
+    if of_ipv4 != Some(0) {
+        tables.push(open("tcp")?);
+    }
+    if of_ipv6 != Some(0) {
+        // A kernel without IPv6 lacks this table.
+        tables.extend(open("tcp6"));
+    }
+    let rows_of = |table| BufReader::new(table).lines().map_while(Result::ok).take(ROWS_MAX);
+    Some(tables.into_iter().flat_map(rows_of).filter_map(|row| open_port(&row)).collect())
 }
 
 /// An address is written as words of 32 bits, each in the processor's byte order.
@@ -50,7 +115,27 @@ mod tests {
         ] {
             assert_eq!(open_port(&format!("   0: {local} 00000000:0000 {state} 0")), port, "{local}");
         }
-        assert_eq!(ports_of("another container", std::process::id()), None);
+        assert_eq!(Listeners::default().ports_of("another container", std::process::id()), None);
+    }
+
+    #[test]
+    fn sockets_of_tcp_are_counted() {
+        let of_ipv4 = "sockets: used 9\nTCP: inuse 3 orphan 0 tw 0 alloc 324 mem 0\nUDP: inuse 1 mem 215\n";
+        assert_eq!(tcp_sockets(of_ipv4), Some(3));
+        assert_eq!(tcp_sockets("TCP6: inuse 0\nUDP6: inuse 1\n"), Some(0));
+        assert_eq!(tcp_sockets("UDP: inuse 1\n"), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tables_are_read_again_for_a_new_socket_or_after_half_a_second() {
+        let listeners = Listeners::default();
+        let ports = |sockets, port| listeners.recent_or_new(1, [Some(sockets), None], || Some(vec![port]));
+        assert_eq!(ports(1, 80), Some(vec![80]));
+        assert_eq!(ports(1, 81), Some(vec![80]));
+        assert_eq!(ports(2, 82), Some(vec![82]));
+
+        longshore_core::Runtime::sleep(READING_AGE_MAX).await;
+        assert_eq!(ports(2, 83), Some(vec![83]));
     }
 
     proptest::proptest! {

@@ -11,14 +11,15 @@ use longshore_storage::BlobReader;
 use zeroize::Zeroizing;
 
 use super::folders::Folders;
+use super::listening::Listeners;
 use super::mirrors::LocalMirrors;
 use super::project_data::LocalData;
 use super::project_files::ProjectFiles;
 use super::proxy::ProxyProcess;
-use super::{forwarding, listening, project_secrets};
+use super::{forwarding, project_secrets};
 use crate::docker::{BollardEngine, BoxFuture, Confinement, ContainerDetails, ContainerEngine, EngineError};
 use crate::ports::mirrors::MirrorHost;
-use crate::ports::{DataHost, HostResult, InUse, Place, PortConnection, ProjectHost, proxy};
+use crate::ports::{DataHost, HostResult, InUse, LogStamp, Place, PortConnection, ProjectHost, proxy};
 
 /// The real [`ProjectHost`].
 #[derive(Debug)]
@@ -31,6 +32,7 @@ pub struct LocalHost {
     data: LocalData,
     mirrors: Option<LocalMirrors>,
     proxy: ProxyProcess,
+    listeners: Arc<Listeners>,
     creating_network: tokio::sync::Mutex<()>,
     /// The two kinds of engines have different sockets, so this never changes.
     is_rootless: tokio::sync::OnceCell<bool>,
@@ -52,6 +54,7 @@ impl LocalHost {
             owner,
             files,
             proxy: ProxyProcess::new(data_dir),
+            listeners: Arc::default(),
             creating_network: Default::default(),
             is_rootless: Default::default(),
         }
@@ -253,7 +256,17 @@ impl ProjectHost for LocalHost {
     ) -> BoxFuture<'_, Option<Vec<u16>>> {
         // In the network of the host or of another container, the listener may be another program.
         let (id, pid) = (container.to_owned(), details.pid.filter(|_| !details.endpoints.is_empty()));
-        let read = move || listening::ports_of(&id, pid?);
+        let listeners = Arc::clone(&self.listeners);
+        let read = move || listeners.ports_of(&id, pid?);
+        Box::pin(async { Runtime::blocking(read).await.ok().flatten() })
+    }
+
+    fn log_stamp(&self, details: &ContainerDetails) -> BoxFuture<'_, Option<LogStamp>> {
+        let file = details.log_file.clone();
+        let read = move || {
+            let metadata = std::fs::metadata(file?).ok()?;
+            Some(LogStamp { bytes: metadata.len(), modified: metadata.modified().ok()? })
+        };
         Box::pin(async { Runtime::blocking(read).await.ok().flatten() })
     }
 

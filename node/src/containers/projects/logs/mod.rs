@@ -25,6 +25,7 @@ use self::store::LogStore;
 use super::options::add;
 use super::{Hosting, PROJECT_LABEL, SERVICE_LABEL};
 use crate::docker::{Container, EngineError, LogQuery};
+use crate::ports::LogStamp;
 
 /// Of each container: what its own host saves, and what another one keeps.
 const SAVED_BYTES: usize = 1 << 20;
@@ -46,6 +47,15 @@ pub(super) struct Logs {
     unsent: Mutex<Vec<ContainerLog>>,
     /// Whether the engine's default log has no limit, once a container has shown it.
     is_endless: Mutex<Option<bool>>,
+    /// The containers whose last read has found no new line. The same read need not be repeated.
+    quiet: Mutex<BTreeMap<String, LogPosition>>,
+}
+
+/// All that a read of a container's new lines depends on.
+#[derive(PartialEq)]
+struct LogPosition {
+    after_unix_ns: u64,
+    stamp: LogStamp,
 }
 
 impl Logs {
@@ -59,28 +69,41 @@ fn has_default_log(spec: &ContainerSpec) -> bool {
     spec.more.option("log-driver").or(spec.more.option("log-opt")).is_none()
 }
 
-/// Whether a read has delivered all that the engine will ever have. Some log drivers cannot be
-/// read at all, which is the user's choice.
-async fn ends_in_time(read: impl Future<Output = Result<(), EngineError>>) -> bool {
+/// How the engine has ended a read of a log.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum ReadEnd {
+    Complete,
+    /// Some log drivers cannot be read at all, which is the user's choice.
+    Refused,
+    /// The engine has more than it has delivered.
+    BrokenOff,
+}
+
+async fn end_of(read: impl Future<Output = Result<(), EngineError>>) -> ReadEnd {
     match Runtime::timeout(READ_TIMEOUT, read).await {
-        Ok(Ok(())) => true,
-        Ok(Err(error)) => !error.is_transient(),
-        Err(_) => false,
+        Ok(Ok(())) => ReadEnd::Complete,
+        Ok(Err(error)) if !error.is_transient() => ReadEnd::Refused,
+        Ok(Err(_)) | Err(_) => ReadEnd::BrokenOff,
     }
 }
 
 /// What the engine has delivered of a container's output.
 struct ReadLog {
     log: ContainerLog,
-    is_whole: bool,
+    end: ReadEnd,
 }
 
 impl ReadLog {
     fn with_gap_marked(mut self) -> ContainerLog {
-        if !self.is_whole {
+        if self.end == ReadEnd::BrokenOff {
             self.log.mark_gap(Runtime::unix_time_ms());
         }
         self.log
+    }
+
+    /// Whether there is certainly nothing to read.
+    fn is_quiet(&self) -> bool {
+        self.end == ReadEnd::Complete && self.log.lines.is_empty()
     }
 }
 
@@ -123,19 +146,23 @@ impl Hosting {
             }
         };
         let read = async { self.engine()?.logs(&container.id, &query, sink).await };
-        let is_whole = ends_in_time(futures_util::future::join(read, collect).map(|(read, ())| read)).await;
+        let end = end_of(futures_util::future::join(read, collect).map(|(read, ())| read)).await;
+        let mut log = ContainerLog { lines: tail.finish(), ..self.empty_log(container) };
+        log.narrow(filter);
+        ReadLog { log, end }
+    }
+
+    fn empty_log(&self, container: &Container) -> ContainerLog {
         let label = |name| container.labels.get(name).cloned().unwrap_or_default();
-        let mut log = ContainerLog {
+        ContainerLog {
             project: label(PROJECT_LABEL),
             service: label(SERVICE_LABEL),
             id: container.id.clone(),
             name: container.name.trim_end_matches(NEXT_SUFFIX).to_owned(),
             node: self.parts.core.me,
             owner: label(ACTOR_LABEL),
-            lines: tail.finish(),
-        };
-        log.narrow(filter);
-        ReadLog { log, is_whole }
+            lines: Vec::new(),
+        }
     }
 
     async fn with_store<T: Default + Send + 'static>(
@@ -184,13 +211,27 @@ impl Hosting {
     /// time that `sent` has for its id.
     pub(crate) async fn unsent_logs(&self, sent: &BTreeMap<String, u64>) -> Vec<ContainerLog> {
         let mut all = std::mem::take(&mut *self.logs.unsent.lock());
+        let was_quiet = std::mem::take(&mut *self.logs.quiet.lock());
         for hosted in self.last_hosted().iter() {
-            let filter = LogFilter {
-                after_unix_ns: sent.get(&hosted.container.id).copied().unwrap_or(0),
-                ..LogFilter::default()
+            let id = &hosted.container.id;
+            let after_unix_ns = sent.get(id).copied().unwrap_or(0);
+            // Before the read, so that a line which is printed meanwhile changes it.
+            let stamp = self.parts.host.log_stamp(&hosted.details).await;
+            let position = stamp.map(|stamp| LogPosition { after_unix_ns, stamp });
+
+            let read = if position.is_some() && position.as_ref() == was_quiet.get(id) {
+                ReadLog { log: self.empty_log(&hosted.container), end: ReadEnd::Complete }
+            } else {
+                let filter = LogFilter { after_unix_ns, ..LogFilter::default() };
+                self.read_log(&hosted.container, &filter, COPY_BYTES).await
             };
+            if let Some(position) = position
+                && read.is_quiet()
+            {
+                self.logs.quiet.lock().insert(id.clone(), position);
+            }
             // The next call reads what this one has missed.
-            all.push(self.read_log(&hosted.container, &filter, COPY_BYTES).await.log);
+            all.push(read.log);
         }
         all
     }

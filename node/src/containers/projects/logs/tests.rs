@@ -62,13 +62,21 @@ fn store_keeps_the_newest_lines_of_the_newest_containers_for_a_week() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_or_broken_read_leaves_a_gap_and_a_driver_without_a_log_does_not() {
-    let has_gap =
-        |is_whole| ReadLog { log: ContainerLog::example(1, 0), is_whole }.with_gap_marked().has_gap();
+    let has_gap = |end| ReadLog { log: ContainerLog::example(1, 0), end }.with_gap_marked().has_gap();
     let broken = EngineError::Interrupted { endpoint: "docker.sock".into(), detail: "reset".into() };
     let unreadable = EngineError::Refused { detail: "the driver does not support reading".into() };
 
-    assert!(has_gap(ends_in_time(std::future::pending()).await));
-    assert!(has_gap(ends_in_time(std::future::ready(Err(broken))).await));
-    assert!(!has_gap(ends_in_time(std::future::ready(Err(unreadable))).await));
-    assert!(!has_gap(ends_in_time(std::future::ready(Ok(()))).await));
+    assert!(has_gap(end_of(std::future::pending()).await));
+    assert!(has_gap(end_of(std::future::ready(Err(broken))).await));
+    assert!(!has_gap(end_of(std::future::ready(Err(unreadable))).await));
+    assert!(!has_gap(end_of(std::future::ready(Ok(()))).await));
+}
+
+#[test]
+fn only_a_complete_read_without_lines_is_not_repeated() {
+    let is_quiet = |lines, end| ReadLog { log: ContainerLog::example(1, lines), end }.is_quiet();
+    assert!(is_quiet(0, ReadEnd::Complete));
+    assert!(!is_quiet(1, ReadEnd::Complete));
+    assert!(!is_quiet(0, ReadEnd::Refused));
+    assert!(!is_quiet(0, ReadEnd::BrokenOff));
 }
