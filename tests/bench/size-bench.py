@@ -48,6 +48,9 @@ WAIT_MAX_S = 600
 # The figures that may not grow, and what noise may add to them.
 IDLE, UPDATE = "idle node with its proxy, % of a core", "update, s"
 NOISE = 1.25
+RESTART = "a node's restart, s"
+# How many times larger a figure may be at ten times the size. The others may grow tenfold.
+GROWTH_MAX = {IDLE: NOISE, UPDATE: NOISE, RESTART: 3}
 
 
 def wait_for(what: str, condition: Callable[[], object], pause_s: float = 0.1) -> None:
@@ -217,8 +220,9 @@ def engines_alone_s(hosts: Hosts, size: Size) -> float:
     def start(number: int) -> None:
         engine = hosts.host_folder(host_of(size, size.moved + number)) / "docker.sock"
         name = f"alone{number}"
+        command = ["busybox", "httpd", "-f"]
         post(engine, "/networks/create", {"Name": name, "IPAM": {"Config": [{"Subnet": f"192.168.{number}.0/24"}]}})
-        container = {"Image": f"{hosts.registry}/longshore/small:1", "Cmd": ["httpd", "-f"], "HostConfig": {"NetworkMode": name}}
+        container = {"Image": f"{hosts.registry}/longshore/small:1", "Cmd": command, "HostConfig": {"NetworkMode": name}}
         post(engine, f"/containers/create?name={name}", container)
         post(engine, f"/containers/{name}/start", None)
 
@@ -229,7 +233,7 @@ def engines_alone_s(hosts: Hosts, size: Size) -> float:
 def measure(hosts: Hosts, size: Size) -> dict[str, float]:
     figures = at_rest(hosts) | views(hosts)
     updates = [seconds(partial(deploy, hosts, size, size.moved, version)) for version in (1, 2, 3)]
-    figures |= {UPDATE: statistics.median(updates), "a node's restart, s": restart_s(hosts)}
+    figures |= {UPDATE: statistics.median(updates), RESTART: restart_s(hosts)}
     # Until the restarted node has its leaders and routes again.
     time.sleep(IDLE_S / 2)
     return figures | {"failover, s": failover_s(hosts, size)}
@@ -253,7 +257,7 @@ def compare(options: PartOptions, *sizes: Size) -> None:
     usual, large = figures
     for name in usual:
         report(f"{name}: {usual[name]:.2f} and {large[name]:.2f}, {large[name] / usual[name]:.1f} times")
-    missed = [name for name in usual if large[name] > usual[name] * (NOISE if name in (IDLE, UPDATE) else 10)]
+    missed = [name for name in usual if large[name] > usual[name] * GROWTH_MAX.get(name, 10)]
     require(not missed, f"these grow too fast: {'; '.join(missed)}")
 
 
