@@ -67,6 +67,16 @@ impl Container {
     pub fn is_among(&self, keys: &BTreeSet<String>) -> bool {
         keys.contains(&self.id) || keys.contains(&self.name)
     }
+
+    /// Whether it runs, and is not unhealthy.
+    pub fn is_well(&self) -> bool {
+        self.state == ContainerState::Running && self.health.as_deref() != Some("unhealthy")
+    }
+
+    /// Whether [`crate::ContainerEngine::list_changed_containers`] lists it for these `keys`.
+    pub fn may_have_changed(&self, keys: &BTreeSet<String>) -> bool {
+        self.is_among(keys) || !self.is_well()
+    }
 }
 
 /// An image as the engine lists it.

@@ -366,14 +366,15 @@ pub trait ContainerEngine: Send + Sync + 'static {
     fn inspect_container(&self, container: &str) -> BoxFuture<'_, Result<Option<Container>, EngineError>>;
     /// Lists all containers, including stopped ones, sorted by name.
     fn list_containers(&self) -> BoxFuture<'_, Result<Vec<Container>, EngineError>>;
-    /// Lists the containers with these ids or names, and all that do not run, sorted by name.
+    /// Lists the containers with these ids or names, and all that do not run or are unhealthy,
+    /// sorted by name.
     fn list_changed_containers(
         &self,
         keys: BTreeSet<String>,
     ) -> BoxFuture<'_, Result<Vec<Container>, EngineError>> {
         Box::pin(async move {
             let mut containers = self.list_containers().await?;
-            containers.retain(|it| it.is_among(&keys) || it.state != ContainerState::Running);
+            containers.retain(|it| it.may_have_changed(&keys));
             Ok(containers)
         })
     }

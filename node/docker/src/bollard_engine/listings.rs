@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bollard::query_parameters::ListContainersOptionsBuilder;
 
 use super::super::connection::Connection;
-use super::super::{Container, ContainerState, EngineError};
+use super::super::{Container, EngineError};
 use super::{BollardEngine, convert};
 
 /// All values of the filter `status` but `running`.
@@ -45,11 +45,14 @@ impl BollardEngine {
         let connection = self.connect().await?;
         let mut containers = match self.filtered_containers(&connection, &keys).await {
             // Other engines than Docker may know other filters.
-            Err(EngineError::Refused { .. }) => self.containers().await?,
+            Err(error @ EngineError::Refused { .. }) => {
+                tracing::debug!(%error, "the engine refuses a filter; listing all containers");
+                self.containers().await?
+            }
             filtered => filtered?,
         };
         // The filter for names also matches parts of them.
-        containers.retain(|it| it.is_among(&keys) || it.state != ContainerState::Running);
+        containers.retain(|it| it.may_have_changed(&keys));
         Ok(containers)
     }
 
@@ -62,6 +65,7 @@ impl BollardEngine {
         // In one request, a container would have to match all of them.
         let filters = [
             Filter { name: "status", values: NOT_RUNNING.to_vec() },
+            Filter { name: "health", values: vec!["unhealthy"] },
             Filter { name: "name", values: names },
             Filter { name: "id", values: ids },
         ];

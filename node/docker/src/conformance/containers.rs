@@ -167,11 +167,10 @@ impl Suite<'_> {
     async fn is_listed_as_changed(&self, container: &Container) {
         let missing = "0".repeat(container.id.len());
         let part_of_the_name = container.name[1..].to_owned();
-        let is_running = container.state == ContainerState::Running;
         for (keys, is_expected) in [
             ([container.id.clone(), missing.clone()], true),
             ([container.name.clone(), missing.clone()], true),
-            ([part_of_the_name, missing], !is_running),
+            ([part_of_the_name, missing], !container.is_well()),
         ] {
             let changed = self.engine.list_changed_containers(keys.clone().into()).await.expect("a list");
             assert_eq!(changed.iter().any(|it| it.id == container.id), is_expected, "{keys:?}");

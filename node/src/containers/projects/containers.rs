@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use longshore_core::{FormatLevel, Instant, Runtime};
@@ -56,10 +56,23 @@ struct Watch {
     last: Instant,
 }
 
+/// Which containers a reading asks the engine about.
+enum Scope {
+    /// Those with these ids.
+    Changed(BTreeSet<String>),
+    /// All that the node knows of.
+    Known,
+    /// Also those whose events were lost.
+    All,
+}
+
 #[derive(Default)]
 pub(super) struct Local {
-    /// With the time of the last complete reading.
-    known: Mutex<(Arc<Vec<Hosted>>, Option<Instant>)>,
+    known: Mutex<Arc<Vec<Hosted>>>,
+    /// The time of the last listing for [`Scope::All`].
+    listed: Mutex<Option<Instant>>,
+    /// Whether the last reading has ended well. If not, the changes that it took are lost.
+    is_intact: AtomicBool,
     /// Ids of changed containers. `None`: anything may have changed.
     changed: Mutex<Option<BTreeSet<String>>>,
     reading: tokio::sync::Mutex<()>,
@@ -77,6 +90,18 @@ impl Local {
         let first = watch.filter(|it| it.last.elapsed() < LOOK_GAP_MAX).map_or(last, |it| it.first);
         *watch = Some(Watch { first, last });
         first.elapsed().as_millis() as u64
+    }
+
+    /// Takes the changes since the last reading.
+    fn begin_reading(&self) -> Scope {
+        let was_intact = self.is_intact.swap(false, Ordering::SeqCst);
+        let changed = self.changed.lock().replace(BTreeSet::new());
+        let is_listing_due = self.listed.lock().is_none_or(|at| at.elapsed() >= LISTING_AGE_MAX);
+        match changed {
+            _ if is_listing_due => Scope::All,
+            Some(ids) if was_intact => Scope::Changed(ids),
+            _ => Scope::Known,
+        }
     }
 
     /// Rises after each reading, unless there was no container before it and after it.
@@ -209,7 +234,7 @@ impl Hosting {
 
     /// As of the last reading.
     pub(super) fn last_hosted(&self) -> Arc<Vec<Hosted>> {
-        Arc::clone(&self.local.known.lock().0)
+        Arc::clone(&self.local.known.lock())
     }
 
     /// As of the engine's last event.
@@ -220,37 +245,32 @@ impl Hosting {
     /// Also asks the engine about the containers of `project`, unless it has just done so.
     async fn hosted_after_look(&self, project: Option<&str>) -> Result<Arc<Vec<Hosted>>, EngineError> {
         let _reading = self.local.reading.lock().await;
-        let (known, complete) = self.local.known.lock().clone();
-        let complete = complete.filter(|at| at.elapsed() < LISTING_AGE_MAX);
-        // If this call fails or is dropped, the next one reads everything.
-        self.local.known.lock().1 = None;
-        let changed = self.local.changed.lock().replace(BTreeSet::new()).filter(|_| complete.is_some());
-        let (hosted, complete) = match changed {
-            Some(ids) if ids.is_empty() && !known.iter().any(|it| it.needs_look(project)) => {
-                (Arc::clone(&known), complete)
+        let known = self.last_hosted();
+        let hosted = match self.local.begin_reading() {
+            Scope::Changed(ids) if ids.is_empty() && !known.iter().any(|it| it.needs_look(project)) => {
+                Arc::clone(&known)
             }
-            Some(ids) => (self.read(&known, Some(ids), project).await?, complete),
-            None => (self.read(&known, None, project).await?, Some(Instant::now())),
+            scope => self.read(&known, scope, project).await?,
         };
-        *self.local.known.lock() = (Arc::clone(&hosted), complete);
+        *self.local.known.lock() = Arc::clone(&hosted);
+        self.local.is_intact.store(true, Ordering::SeqCst);
         let is_same = Arc::ptr_eq(&known, &hosted) || known.is_empty() && hosted.is_empty();
         self.local.version.fetch_add(u64::from(!is_same), Ordering::SeqCst);
         Ok(hosted)
     }
 
-    /// `changed`: the ids of the containers to read, or all.
     async fn read(
         &self,
         known: &[Hosted],
-        changed: Option<BTreeSet<String>>,
+        scope: Scope,
         project: Option<&str>,
     ) -> Result<Arc<Vec<Hosted>>, EngineError> {
         let Ok(engine) = self.engine() else { return Ok(Arc::default()) };
         let (core, mut all, mut found) = (&self.parts.core, Vec::new(), Vec::new());
         let fleet = core.fleet.to_string();
         let silent = |_| EngineError::Undecided { detail: "about containers: the engine is slow".to_owned() };
-        match changed {
-            Some(mut ids) => {
+        match scope {
+            Scope::Changed(mut ids) => {
                 let has_changes = !ids.is_empty();
                 for it in known {
                     match it.needs_look(project) {
@@ -271,12 +291,16 @@ impl Hosting {
                     );
                 }
             }
-            None => {
+            Scope::Known | Scope::All => {
                 let default_ip = Runtime::timeout(LISTING_TIMEOUT, self.parts.host.default_ip()).await;
                 *self.local.default_ip.lock() = default_ip.map_err(silent)??;
-                found = Runtime::timeout(LISTING_TIMEOUT, engine.list_recent_containers())
-                    .await
-                    .map_err(silent)??
+                let wants_all = matches!(scope, Scope::All);
+                let listing =
+                    if wants_all { engine.list_containers() } else { engine.list_recent_containers() };
+                found = Runtime::timeout(LISTING_TIMEOUT, listing).await.map_err(silent)??;
+                if wants_all {
+                    *self.local.listed.lock() = Some(Instant::now());
+                }
             }
         }
         for mut container in found {

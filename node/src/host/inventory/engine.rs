@@ -259,7 +259,8 @@ impl ContainerEngine for TrackedEngine {
     }
 
     fn list_containers(&self) -> BoxFuture<'_, Result<Vec<Container>, EngineError>> {
-        self.observed(EngineCall::List, LIST_SUSPECT_AFTER, self.engine.list_containers())
+        let listing = self.observed(EngineCall::List, LIST_SUSPECT_AFTER, self.engine.list_containers());
+        Box::pin(self.inventory.recent.list_all(listing))
     }
 
     fn list_changed_containers(

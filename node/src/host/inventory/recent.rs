@@ -9,7 +9,7 @@ use std::time::Duration;
 use longshore_core::Instant;
 use parking_lot::Mutex;
 
-use crate::docker::{Changed, Container, ContainerEngine, ContainerState, EngineError, EngineEvent};
+use crate::docker::{Changed, Container, ContainerEngine, EngineError, EngineEvent};
 
 /// After this time, all are listed again. That finds what a lost event has missed.
 const WHOLE_LISTING_INTERVAL: Duration = Duration::from_secs(30);
@@ -46,11 +46,16 @@ struct Update {
 }
 
 impl State {
+    fn next_number(&mut self) -> u64 {
+        self.begun += 1;
+        self.begun
+    }
+
     /// Returns the number of a new listing, and what it can build on.
     fn begin(&mut self) -> (u64, Option<Update>) {
-        self.begun += 1;
+        let number = self.next_number();
         let last = self.last.as_ref().filter(|last| self.can_build_on(last));
-        (self.begun, last.map(|last| Update { of: last.clone(), keys: self.keys_to_ask_for(last) }))
+        (number, last.map(|last| Update { of: last.clone(), keys: self.keys_to_ask_for(last) }))
     }
 
     fn can_build_on(&self, listing: &Listing) -> bool {
@@ -110,27 +115,35 @@ impl RecentContainers {
     /// See [`ContainerEngine::list_recent_containers`].
     pub(super) async fn list(&self, engine: &dyn ContainerEngine) -> Result<Vec<Container>, EngineError> {
         let (number, update) = self.0.lock().begin();
-        let mut updated = None;
         if let Some(Update { of, keys }) = update {
             let changed = engine.list_changed_containers(keys.clone()).await?;
-            let containers = merged(of.containers, &keys, changed);
-            updated = containers.map(|containers| Listing { number, containers, whole_at: of.whole_at });
-        }
-        let listing = match updated {
-            Some(listing) => listing,
-            None => {
-                let whole_at = Instant::now();
-                Listing { number, containers: engine.list_containers().await?, whole_at }
+            if let Some(containers) = merged(of.containers, &keys, changed) {
+                return Ok(self.keep(Listing { number, containers, whole_at: of.whole_at }));
             }
-        };
+        }
+        // The node's engine passes this call through `list_all`.
+        engine.list_containers().await
+    }
+
+    /// Runs a listing of all containers, on which later ones can build.
+    pub(super) async fn list_all(
+        &self,
+        listing: impl Future<Output = Result<Vec<Container>, EngineError>>,
+    ) -> Result<Vec<Container>, EngineError> {
+        let number = self.0.lock().next_number();
+        let whole_at = Instant::now();
+        Ok(self.keep(Listing { number, containers: listing.await?, whole_at }))
+    }
+
+    fn keep(&self, listing: Listing) -> Vec<Container> {
         self.0.lock().keep(&listing);
-        Ok(listing.containers)
+        listing.containers
     }
 }
 
 /// A container that was asked for by one of the `keys`, and is not among the `changed`, is gone.
 ///
-/// `None`: another one that did not run is missing too, and may be gone or running.
+/// `None`: another one that was stopped or unhealthy is missing too, and may be gone or well.
 fn merged(
     mut known: Vec<Container>,
     keys: &BTreeSet<String>,
@@ -138,7 +151,7 @@ fn merged(
 ) -> Option<Vec<Container>> {
     let changed_ids = BTreeSet::from_iter(changed.iter().map(|container| &container.id));
     known.retain(|container| !container.is_among(keys) && !changed_ids.contains(&container.id));
-    if known.iter().any(|container| container.state != ContainerState::Running) {
+    if !known.iter().all(Container::is_well) {
         return None;
     }
     known.extend(changed);

@@ -88,3 +88,34 @@ async fn listing_that_is_given_up_loses_no_change() {
     setup.fake.stand_still(false);
     assert_eq!(recent(&setup).await, "+new +old");
 }
+
+#[tokio::test(start_paused = true)]
+async fn bad_health_and_its_end_need_no_event() {
+    let (setup, _) = setup_with_a_container().await;
+    for health in ["unhealthy", "healthy"] {
+        setup.fake.set_health("old", Some(health)).unwrap();
+        let listed = setup.engine.list_recent_containers().await.unwrap();
+        assert_eq!(listed[0].health.as_deref(), Some(health));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_listings_build_on_any_whole_one() {
+    let (setup, _) = setup_with_a_container().await;
+    run(&setup.fake, "silent").await;
+    setup.engine.list_containers().await.unwrap();
+    assert_eq!(recent(&setup).await, "+old +silent");
+}
+
+#[tokio::test(start_paused = true)]
+async fn listing_that_is_overtaken_undoes_no_change() {
+    let (setup, _) = setup_with_a_container().await;
+    let outdated = setup.fake.list_containers().await;
+    let slow = setup.inventory.recent.list_all(async {
+        run(&*setup.engine, "new").await;
+        assert_eq!(recent(&setup).await, "+new +old");
+        outdated
+    });
+    assert_eq!(slow.await.unwrap().len(), 1);
+    assert_eq!(recent(&setup).await, "+new +old");
+}
