@@ -18,17 +18,22 @@ jobs:
     strategy:
       matrix:
         include:
-          - { arch: amd64, runner: ubuntu-24.04 }
-          - { arch: arm64, runner: ubuntu-24.04-arm }
+          - { arch: amd64, runner: ubuntu-24.04, build: --trained }
+          - { arch: arm64, runner: ubuntu-24.04-arm, build: --full }
     runs-on: ${{ matrix.runner }}
-    # The system of the build decides which glibc the hosts need.
-    container: rust:1.95-bookworm
+    container:
+      # The system of the build decides which glibc the hosts need.
+      image: rust:1.95-bookworm
+      # The training starts engines, as the tests do.
+      options: --privileged --init --cgroupns host
+      volumes: [/tmp]
     steps:
       - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2
       - name: Compare the tag with the version
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: git config --global --add safe.directory "$PWD"
-      - run: mkdir dist && scripts/package --full --output dist
+      - run: mkdir dist && scripts/package ${{ matrix.build }} --output dist
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}

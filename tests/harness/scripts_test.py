@@ -18,7 +18,7 @@ class BeforeABuild(unittest.TestCase):
         return subprocess.run(line, shell=True, cwd=SCRIPTS, env=variables, capture_output=True, text=True)
 
     def test_help_works_in_any_folder(self) -> None:
-        for name in ("bench", "build-release", "demo", "package", "soak", "test"):
+        for name in ("bench", "build-release", "build-trained", "demo", "package", "soak", "test"):
             ended = self.run_script(f"./{name} --help")
             self.assertEqual((ended.returncode, ended.stderr), (0, ""), name)
             self.assertIn(name, ended.stdout)

@@ -93,6 +93,7 @@ class Package(InFolder):
         self.assertIn("not a longshore binary", self.package("--binary", "missing/longshore", code=1))
         self.assertIn("needs a value", self.package("--binary", "", code=2))
         self.assertIn("exclude each other", self.package("--full", "--unoptimised", code=2))
+        self.assertIn("exclude each other", self.package("--trained", "--unoptimised", code=2))
         self.assertIn("cannot write", self.package("--output", "/proc/sys", code=1))
         self.assertFalse((self.folder / "calls").exists())
 
