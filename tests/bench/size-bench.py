@@ -236,7 +236,8 @@ def measure(hosts: Hosts, size: Size) -> dict[str, float]:
     figures |= {UPDATE: statistics.median(updates), RESTART: restart_s(hosts)}
     # Until the restarted node has its leaders and routes again.
     time.sleep(IDLE_S / 2)
-    return figures | {"failover, s": failover_s(hosts, size)}
+    figures["failover, s"] = failover_s(hosts, size)
+    return figures | {"the engines alone, s": engines_alone_s(hosts, size)}
 
 
 @contextmanager
@@ -254,6 +255,7 @@ def compare(options: PartOptions, *sizes: Size) -> None:
     for size in sizes:
         with filled_fleet(options, size) as hosts:
             figures.append(measure(hosts, size))
+            report(", ".join(f"{name}: {value:.2f}" for name, value in figures[-1].items()))
     usual, large = figures
     for name in usual:
         report(f"{name}: {usual[name]:.2f} and {large[name]:.2f}, {large[name] / usual[name]:.1f} times")
