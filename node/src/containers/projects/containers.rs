@@ -69,7 +69,7 @@ enum Scope {
 #[derive(Default)]
 pub(super) struct Local {
     known: Mutex<Arc<Vec<Hosted>>>,
-    /// The time of the last listing for [`Scope::All`].
+    /// When the last reading of [`Scope::All`] began.
     listed: Mutex<Option<Instant>>,
     /// Whether the last reading has ended well. If not, the changes that it took are lost.
     is_intact: AtomicBool,
@@ -96,9 +96,13 @@ impl Local {
     fn begin_reading(&self) -> Scope {
         let was_intact = self.is_intact.swap(false, Ordering::SeqCst);
         let changed = self.changed.lock().replace(BTreeSet::new());
-        let is_listing_due = self.listed.lock().is_none_or(|at| at.elapsed() >= LISTING_AGE_MAX);
+        let mut listed = self.listed.lock();
+        if listed.is_none_or(|at| at.elapsed() >= LISTING_AGE_MAX) {
+            // Also if the listing fails: on a slow engine, the next reading must not need another.
+            *listed = Some(Instant::now());
+            return Scope::All;
+        }
         match changed {
-            _ if is_listing_due => Scope::All,
             Some(ids) if was_intact => Scope::Changed(ids),
             _ => Scope::Known,
         }
@@ -298,9 +302,6 @@ impl Hosting {
                 let listing =
                     if wants_all { engine.list_containers() } else { engine.list_recent_containers() };
                 found = Runtime::timeout(LISTING_TIMEOUT, listing).await.map_err(silent)??;
-                if wants_all {
-                    *self.local.listed.lock() = Some(Instant::now());
-                }
             }
         }
         for mut container in found {
@@ -424,5 +425,24 @@ impl Hosting {
             text = format!("{}\nhealth check: {}", text.trim_end(), found.details.health_output);
         }
         text[text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX))..].trim().to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn all_are_listed_twice_a_minute_even_if_readings_fail() {
+        let local = Local::default();
+        assert!(matches!(local.begin_reading(), Scope::All));
+        assert!(matches!(local.begin_reading(), Scope::Known));
+
+        local.is_intact.store(true, Ordering::SeqCst);
+        assert!(matches!(local.begin_reading(), Scope::Changed(_)));
+
+        local.is_intact.store(true, Ordering::SeqCst);
+        Runtime::sleep(LISTING_AGE_MAX).await;
+        assert!(matches!(local.begin_reading(), Scope::All));
     }
 }
