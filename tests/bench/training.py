@@ -3,6 +3,7 @@
 Usage: training.py LONGSHORE FOLDER
 
 The compiler optimises for size whatever does not run here. So each path that handles every byte, packet or request needs a step.
+The process that runs Lua scripts leaves no counts, since it gets no variables and opens no files.
 """
 
 import json
@@ -32,7 +33,7 @@ SMALL_FILES = 10_000
 IDLE_S = 15
 # The disks are sparse. A mirrored image is mounted on its host's disk.
 DISK_GIB = 32
-# It dies at the end, and its counts with it.
+# It dies at the end. Only its processes that have ended before leave counts, such as that of a mirror.
 DYING_HOST = 3
 SCRIPT = "return redis.call('INCR', KEYS[1])"
 
@@ -48,10 +49,11 @@ class CountingHosts(TargetHosts):
         survivors = self.alive()
         terminate([self.nodes[number].pid for number in survivors], "a node")
         terminate([it for number in survivors for it in self.proxies(number)], "a proxy")
-        for number in survivors:
+        for number in self.numbers:
             files = list((self.folder / str(number)).glob("*.profraw"))
-            require(files, f"p{number} has written no counts; the binary must be built with -Cprofile-generate")
-            shutil.copy(files[0], folder / f"p{number}.profraw")
+            require(files or number == DYING_HOST, f"p{number} has no counts; build the binary with -Cprofile-generate")
+            for file in files:
+                shutil.copy(file, folder / f"p{number}-{file.name}")
 
 
 def keys(hosts: TargetHosts) -> None:

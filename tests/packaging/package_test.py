@@ -94,6 +94,7 @@ class Package(InFolder):
         self.assertIn("needs a value", self.package("--binary", "", code=2))
         self.assertIn("exclude each other", self.package("--full", "--unoptimised", code=2))
         self.assertIn("exclude each other", self.package("--trained", "--unoptimised", code=2))
+        self.assertIn("exclude each other", self.package("--trained", "--binary", "longshore", code=2))
         self.assertIn("cannot write", self.package("--output", "/proc/sys", code=1))
         self.assertFalse((self.folder / "calls").exists())
 
