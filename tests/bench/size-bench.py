@@ -49,6 +49,8 @@ WAIT_MAX_S = 600
 IDLE, UPDATE = "idle node with its proxy, % of a core", "update, s"
 NOISE = 1.25
 RESTART = "a node's restart, s"
+# The peer of the failover. It is Docker's time, so its growth is not judged.
+ENGINES_ALONE = "the engines alone, s"
 # How many times larger a figure may be at ten times the size. The others may grow tenfold.
 GROWTH_MAX = {IDLE: NOISE, UPDATE: NOISE, RESTART: 3}
 
@@ -237,7 +239,7 @@ def measure(hosts: Hosts, size: Size) -> dict[str, float]:
     # Until the restarted node has its leaders and routes again.
     time.sleep(IDLE_S / 2)
     figures["failover, s"] = failover_s(hosts, size)
-    return figures | {"the engines alone, s": engines_alone_s(hosts, size)}
+    return figures | {ENGINES_ALONE: engines_alone_s(hosts, size)}
 
 
 @contextmanager
@@ -259,7 +261,7 @@ def compare(options: PartOptions, *sizes: Size) -> None:
     usual, large = figures
     for name in usual:
         report(f"{name}: {usual[name]:.2f} and {large[name]:.2f}, {large[name] / usual[name]:.1f} times")
-    missed = [name for name in usual if large[name] > usual[name] * GROWTH_MAX.get(name, 10)]
+    missed = [name for name in usual if name != ENGINES_ALONE and large[name] > usual[name] * GROWTH_MAX.get(name, 10)]
     require(not missed, f"these grow too fast: {'; '.join(missed)}")
 
 

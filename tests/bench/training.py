@@ -3,7 +3,7 @@
 Usage: training.py LONGSHORE FOLDER
 
 The compiler optimises for size whatever does not run here. So each path that handles every byte, packet or request needs a step.
-The process that runs Lua scripts leaves no counts, since it gets no variables and opens no files.
+The process that runs Lua scripts leaves no counts, since it starts without environment variables.
 """
 
 import json
