@@ -88,6 +88,9 @@ pub(crate) enum Call {
     IsSameImage { old: ImageReference, new: ImageReference },
     /// `Vec<StepMean>`. Since release 0.29.0.
     Usage { project: String, span: Span },
+    /// `Option<BTreeMap<String, Seen>>`: like a [`Self::Look`] at each of these projects and
+    /// revisions, but for a listing. Since release 0.31.0.
+    LookAtMany(BTreeMap<String, u64>),
 }
 
 impl Call {

@@ -1,6 +1,6 @@
 //! Asks other nodes about projects, and answers them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::build::BuildContext;
 use longshore_model::container::{ContainerSpec, VolumeSpec};
 use longshore_model::operations::SessionId;
-use longshore_model::projects::{Project, Renewal, Seen};
+use longshore_model::projects::{Project, Renewal, Seen, SeenContainer};
 use longshore_raft::transport::Lane;
 
 use super::calls::{Call, Failing, NameTraffic};
@@ -217,11 +217,11 @@ impl Projects {
             // Containers.
             Call::Look { project, revision } => {
                 let containers = hosting.containers_of(&project).await.ok();
-                let mut prepared = hosting.prepared(&project, revision);
-                // The progress of a take-over from Compose is reported as one more preparation.
-                prepared.extend(hosting.handed_over(&project, revision));
-                wire::encode_reply(&containers.map(|containers| Seen { containers, prepared }))
+                wire::encode_reply(
+                    &containers.map(|containers| self.seen_here(&project, revision, containers)),
+                )
             }
+            Call::LookAtMany(revisions) => wire::encode_reply(&self.look_at_many_here(&revisions).await),
             Call::Prepare { revision, containers } => {
                 hosting.prepare(revision, containers).await;
                 wire::encode_reply(&())
@@ -307,6 +307,26 @@ impl Projects {
         }
     }
 
+    /// Adds what this host has prepared for a revision of a project.
+    fn seen_here(&self, project: &str, revision: u64, containers: Vec<SeenContainer>) -> Seen {
+        let hosting = &self.parts.hosting;
+        let mut prepared = hosting.prepared(project, revision);
+        // The progress of a take-over from Compose is reported as one more preparation.
+        prepared.extend(hosting.handed_over(project, revision));
+        Seen { containers, prepared }
+    }
+
+    async fn look_at_many_here(&self, revisions: &BTreeMap<String, u64>) -> Option<BTreeMap<String, Seen>> {
+        let names = BTreeSet::from_iter(revisions.keys().map(String::as_str));
+        let mut by_project = self.parts.hosting.containers_of_many(&names).await.ok()?;
+        let mut all = BTreeMap::new();
+        for (project, revision) in revisions {
+            let containers = by_project.remove(project).unwrap_or_default();
+            all.insert(project.clone(), self.seen_here(project, *revision, containers));
+        }
+        Some(all)
+    }
+
     /// The last minute of each host name for which this host's proxy has had requests.
     fn traffic_here(&self) -> Vec<NameTraffic> {
         self.parts.hosting.with_front(|front| {
@@ -323,6 +343,27 @@ impl Projects {
     /// What a host has of a project. `None`: the node or its engine does not answer.
     pub(super) async fn look(&self, node: NodeId, project: &Project) -> Option<Seen> {
         self.ask(node, Call::Look { project: project.name.to_string(), revision: project.revision }).await?
+    }
+
+    /// What hosts have of many projects, by project and host. `wanted` has the names and revisions
+    /// for each host. Needs release 0.31.0 on all nodes.
+    pub(crate) async fn look_at_many(
+        &self,
+        wanted: BTreeMap<NodeId, BTreeMap<String, u64>>,
+    ) -> BTreeMap<String, BTreeMap<NodeId, Seen>> {
+        let look = |(node, revisions)| async move {
+            let answer: Option<BTreeMap<String, Seen>> = self.ask(node, Call::LookAtMany(revisions)).await?;
+            Some((node, answer?))
+        };
+        let answers: Vec<_> = stream::iter(wanted).map(look).buffer_unordered(LOOKS_AT_ONCE).collect().await;
+
+        let mut all = BTreeMap::<String, BTreeMap<NodeId, Seen>>::new();
+        for (node, by_project) in answers.into_iter().flatten() {
+            for (project, seen) in by_project {
+                all.entry(project).or_default().insert(node, seen);
+            }
+        }
+        all
     }
 
     /// Those of the volumes that a node has, if it answers.

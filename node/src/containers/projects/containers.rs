@@ -29,6 +29,9 @@ const LOOK_AGE_MAX: Duration = Duration::from_millis(500);
 const LOOK_GAP_MAX: Duration = Duration::from_secs(10);
 /// An engine that hangs must not keep the proxy from getting routes.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most time that a look at many projects spends on finding their listeners. The kernel takes
+/// milliseconds for each container.
+const LISTENERS_TIME_MAX: Duration = Duration::from_millis(500);
 /// Most changed containers that are remembered one by one.
 const CHANGED_MAX: usize = 1_024;
 /// The longest that a start may take. An older container has run without this node seeing it.
@@ -105,6 +108,15 @@ impl Local {
         match changed {
             Some(ids) if was_intact => Scope::Changed(ids),
             _ => Scope::Known,
+        }
+    }
+
+    /// Lets the next reading ask the engine about this container.
+    fn doubt(&self, id: &str) {
+        let mut changed = self.changed.lock();
+        match changed.as_mut() {
+            Some(ids) if ids.len() < CHANGED_MAX => _ = ids.insert(id.to_owned()),
+            _ => *changed = None,
         }
     }
 
@@ -223,13 +235,10 @@ impl Hosting {
             EngineEvent::Changed(Changed::Volume(name)) => self.doubt_volume(Some(name)),
             _ => {}
         }
-        let mut changed = self.local.changed.lock();
-        match (event, changed.as_mut()) {
-            (EngineEvent::Changed(Changed::Image(_) | Changed::Volume(_)), _) => return,
-            (EngineEvent::Changed(Changed::Container(id)), Some(ids)) if ids.len() < CHANGED_MAX => {
-                ids.extend([id.clone()])
-            }
-            _ => *changed = None,
+        match event {
+            EngineEvent::Changed(Changed::Image(_) | Changed::Volume(_)) => return,
+            EngineEvent::Changed(Changed::Container(id)) => self.local.doubt(id),
+            _ => *self.local.changed.lock() = None,
         }
         if self.table.was_used() {
             self.wake.notify_one();
@@ -347,28 +356,71 @@ impl Hosting {
 
     pub(crate) async fn containers_of(&self, project: &str) -> Result<Vec<SeenContainer>, EngineError> {
         let hosted = self.look_at(project).await?;
-        let (level, mut all) = (self.parts.core.formats.agreed(), Vec::new());
         let watched_ms = self.local.note_look();
-        let frozen = self.frozen.ids();
+        let mut all = Vec::new();
         for it in &hosted {
-            let id = &it.container.id;
-            let mut seen = it.seen(self.exit_counts(id), self.requests_of(id), level >= FormatLevel::V0_18);
-            if frozen.contains(id) {
-                seen.running_ms = None;
-            }
-            if level >= FormatLevel::V0_26 {
-                let listening = self.listening_ports(project, it).await;
-                *seen.knows_listening = listening.is_some();
-                *seen.listening = listening.unwrap_or_default();
-                *seen.watched_ms = Some(watched_ms);
-                *seen.undelivered = it.label(UNDELIVERED_LABEL).to_owned();
-            } else if level >= FormatLevel::V0_23 && it.details.health == Health::Unchecked {
-                // An older leader gives connections to any container that reports its ports.
-                *seen.listening = self.listening_ports(project, it).await.unwrap_or_default();
-            }
-            all.push(seen);
+            all.push(self.report_on(it, self.listening_ports(project, it).await, watched_ms));
         }
         Ok(all)
+    }
+
+    /// The containers of these projects, by project. For listings, and not for the health gate: the
+    /// listeners may be as old as [`LISTING_AGE_MAX`], or unknown.
+    pub(crate) async fn containers_of_many(
+        &self,
+        projects: &BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, Vec<SeenContainer>>, EngineError> {
+        let deadline = Instant::now() + LISTENERS_TIME_MAX;
+        let hosted = self.hosted_after_listing().await?;
+        let watched_ms = self.local.note_look();
+
+        let mut all = BTreeMap::<String, Vec<SeenContainer>>::new();
+        for it in hosted.iter().filter(|it| projects.contains(it.label(PROJECT_LABEL))) {
+            let project = it.label(PROJECT_LABEL);
+            let listening = match it.listening.get() {
+                Some(known) => known.clone(),
+                None if Instant::now() < deadline => self.listening_ports(project, it).await,
+                None => None,
+            };
+            let mut seen = self.report_on(it, listening, watched_ms);
+            seen.running_ms = seen.running_ms.map(|ms| ms + it.read.elapsed().as_millis() as u64);
+            all.entry(project.to_owned()).or_default().push(seen);
+        }
+        Ok(all)
+    }
+
+    /// Does not wait for events: one listing shows which containers are still well, and only the
+    /// others are read again.
+    async fn hosted_after_listing(&self) -> Result<Arc<Vec<Hosted>>, EngineError> {
+        let Ok(engine) = self.engine() else { return Ok(Arc::default()) };
+        let listed = engine.list_recent_containers().await?;
+        let well = BTreeSet::from_iter(listed.iter().filter(|it| it.is_well()).map(|it| &it.id));
+        for known in self.last_hosted().iter() {
+            if !known.is_healthy() || !well.contains(&known.container.id) {
+                self.local.doubt(&known.container.id);
+            }
+        }
+        self.hosted().await
+    }
+
+    /// Has only the fields that all nodes can decode.
+    fn report_on(&self, hosted: &Hosted, listening: Option<Vec<u16>>, watched_ms: u64) -> SeenContainer {
+        let level = self.parts.core.formats.agreed();
+        let id = &hosted.container.id;
+        let mut seen = hosted.seen(self.exit_counts(id), self.requests_of(id), level >= FormatLevel::V0_18);
+        if self.frozen.ids().contains(id) {
+            seen.running_ms = None;
+        }
+        if level >= FormatLevel::V0_26 {
+            *seen.knows_listening = listening.is_some();
+            *seen.listening = listening.unwrap_or_default();
+            *seen.watched_ms = Some(watched_ms);
+            *seen.undelivered = hosted.label(UNDELIVERED_LABEL).to_owned();
+        } else if level >= FormatLevel::V0_23 && hosted.details.health == Health::Unchecked {
+            // An older leader gives connections to any container that reports its ports.
+            *seen.listening = listening.unwrap_or_default();
+        }
+        seen
     }
 
     /// `None`: the container does not run, or this host cannot tell.

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use longshore_api::types::*;
-use longshore_core::NodeId;
+use longshore_core::{FormatLevel, NodeId};
 use longshore_model::access::{Permission, Target};
 use longshore_model::messages::container_state;
 use longshore_model::operations::{CopyState, Kept, KeptCopy};
@@ -18,6 +19,9 @@ use crate::service::NodeApi;
 const PROJECTS_AT_ONCE: usize = 32;
 /// The states in which a container counts as ready.
 const READY: [&str; 3] = ["running", "healthy", "completed"];
+
+/// What the hosts that have answered show of one project.
+type SeenByHost = BTreeMap<NodeId, Seen>;
 
 fn state_of(info: &ProjectInfo) -> ProjectState {
     match info.project.phase {
@@ -39,14 +43,14 @@ fn is_settled(info: &ProjectInfo) -> bool {
 
 /// The container that the host of `copy` has reported for it. A *copy* is the record of one
 /// container. `None`: the host has not answered, or has no such container.
-fn container_of<'a>(copy: &KeptCopy, seen: &'a BTreeMap<NodeId, Seen>) -> Option<&'a SeenContainer> {
+fn container_of<'a>(copy: &KeptCopy, seen: &'a SeenByHost) -> Option<&'a SeenContainer> {
     seen.get(&copy.node)?.containers.iter().rfind(|container| container.origin.sub == copy.part)
 }
 
 /// The state of a container in words. The record decides first, and then what its host has `seen`.
 /// `copy` is the record of the container, and `run` is that of the set of equal containers to which
 /// it belongs.
-fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: &BTreeMap<NodeId, Seen>) -> String {
+fn container_state(project: &Project, run: &Kept, copy: &KeptCopy, seen: &SeenByHost) -> String {
     let container = container_of(copy, seen);
     let is_running = container.is_some_and(|container| container.running_ms.is_some());
     let word = match &copy.state {
@@ -85,7 +89,7 @@ fn state_on_host(project: &Project, run: &Kept, container: Option<&SeenContainer
 
 /// A warning for each service that does not listen on a port to which its clients are sent. During
 /// a deploy, the health gate says that.
-fn missing_listeners(info: &ProjectInfo, seen: &BTreeMap<NodeId, Seen>) -> Vec<String> {
+fn missing_listeners(info: &ProjectInfo, seen: &SeenByHost) -> Vec<String> {
     if info.project.phase.is_rolling() {
         return Vec::new();
     }
@@ -105,7 +109,7 @@ fn missing_listeners(info: &ProjectInfo, seen: &BTreeMap<NodeId, Seen>) -> Vec<S
 }
 
 /// A warning for each container whose folders have kept their own versions of the user's files.
-fn undelivered_files(seen: &BTreeMap<NodeId, Seen>) -> BTreeSet<String> {
+fn undelivered_files(seen: &SeenByHost) -> BTreeSet<String> {
     let warning = |files: &String| {
         format!(
             "your version of {files} was not delivered, since a container may have changed the project's; \
@@ -122,7 +126,7 @@ fn undelivered_files(seen: &BTreeMap<NodeId, Seen>) -> BTreeSet<String> {
 
 /// The warnings about a project that follow from its record and its containers. `outdated` are the
 /// services of which only older versions run.
-fn warnings(info: &ProjectInfo, outdated: &[&str], seen: &BTreeMap<NodeId, Seen>) -> Vec<String> {
+fn warnings(info: &ProjectInfo, outdated: &[&str], seen: &SeenByHost) -> Vec<String> {
     let project = &info.project;
     // `refusal`: why the project's Raft group has refused the last planned step.
     let mut warnings = Vec::from_iter(project.refusal.iter().cloned());
@@ -173,13 +177,19 @@ impl NodeApi {
         let hosts = self.work.projects.hosts();
         // Only settled projects, which have services and no deploy under way, show proxy problems.
         let nodes = if all.iter().any(is_settled) { self.alive_members() } else { Vec::new() };
-        let proxies = self.work.projects.proxies(nodes).await;
+        let (proxies, mut listed) =
+            join(self.work.projects.proxies(nodes), self.look_at_settled(&all, &hosts)).await;
+        let with_answers = all.into_iter().map(move |info| (listed.remove(info.project.name.as_str()), info));
 
         // The futures below take these by value, so they must be references.
         let hosts = &hosts;
         let proxies = &proxies;
-        let view = |info: ProjectInfo| async move {
-            let mut view = self.project_view(&info, hosts).await;
+        let view = |(seen, info): (Option<SeenByHost>, ProjectInfo)| async move {
+            let seen = match seen {
+                Some(seen) => seen,
+                None => self.work.projects.look_at(&info, hosts_to_ask(&info, hosts)).await,
+            };
+            let mut view = self.project_view(&info, hosts, seen).await;
             if is_settled(&info) {
                 self.add_proxy_problems(&mut view, &info.project, proxies);
                 // Neighbours are projects that share a network. `own` is this project as one of
@@ -190,13 +200,34 @@ impl NodeApi {
             }
             view
         };
-        stream::iter(all).map(view).buffered(PROJECTS_AT_ONCE).collect().await
+        stream::iter(Vec::from_iter(with_answers)).map(view).buffered(PROJECTS_AT_ONCE).collect().await
     }
 
-    async fn project_view(&self, info: &ProjectInfo, hosts: &Hosts) -> ProjectView {
+    /// Asks each host once about all its settled projects. A project that the result lacks needs a
+    /// look of its own, which is more recent.
+    async fn look_at_settled(&self, all: &[ProjectInfo], hosts: &Hosts) -> BTreeMap<String, SeenByHost> {
+        if all.len() < 2 || !self.router.knows(FormatLevel::V0_31) {
+            return BTreeMap::new();
+        }
+        let settled = Vec::from_iter(all.iter().filter(|info| is_settled(info)));
+        let mut wanted = BTreeMap::<NodeId, BTreeMap<String, u64>>::new();
+        for info in &settled {
+            for node in hosts_to_ask(info, hosts) {
+                wanted.entry(node).or_default().insert(info.project.name.to_string(), info.project.revision);
+            }
+        }
+
+        let mut seen = self.work.projects.look_at_many(wanted).await;
+        // A host that has not answered is not asked again for each of its projects.
+        for info in settled {
+            seen.entry(info.project.name.to_string()).or_default();
+        }
+        seen
+    }
+
+    async fn project_view(&self, info: &ProjectInfo, hosts: &Hosts, mut seen: SeenByHost) -> ProjectView {
         let project = &info.project;
         let projects = &self.work.projects;
-        let mut seen = projects.look_at(info, hosts_to_ask(info, hosts)).await;
         // The leader's own planning function tells what each service waits for. With `|_| false`,
         // it does not stop before it has asked all hosts that the plan depends on.
         let mut plan = projects.plan(info, hosts, &mut seen, |_| false).await;
@@ -284,12 +315,7 @@ impl NodeApi {
 
     /// The view of a service or a job, from the record and from what the hosts have `seen`. The
     /// caller fills in `waiting`.
-    fn service_view(
-        &self,
-        info: &ProjectInfo,
-        service: &model::Service,
-        seen: &BTreeMap<NodeId, Seen>,
-    ) -> ServiceView {
+    fn service_view(&self, info: &ProjectInfo, service: &model::Service, seen: &SeenByHost) -> ServiceView {
         // The containers of a job are listed with the project's one-off runs.
         let containers =
             if service.is_on_demand() { Vec::new() } else { self.container_views(info, service, seen) };
@@ -330,7 +356,7 @@ impl NodeApi {
         &self,
         info: &ProjectInfo,
         service: &model::Service,
-        seen: &BTreeMap<NodeId, Seen>,
+        seen: &SeenByHost,
     ) -> Vec<ServiceContainerView> {
         let mut views = Vec::new();
         for run in info.runs_of(&service.name) {
