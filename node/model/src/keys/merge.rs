@@ -17,6 +17,7 @@ use longshore_core::{Blob, NodeId, mutant};
 use super::command::{Condition, KeyCommand, KeyReply, Lifetime};
 use super::eviction::{Evicts, Share};
 use super::history::{Base, History, LOG, Observed, Present, Stamp};
+use super::history_table::{HistoryTable, Name};
 use super::limits::{HISTORY_BYTES_MAX, HISTORY_OVERHEAD_BYTES, KeyError, TTL_MAX_MS};
 use super::scan::StoredValue;
 use super::table::{Keys, number};
@@ -106,9 +107,6 @@ fn text(number: i64) -> Blob {
     Blob::from(number.to_string().into_bytes())
 }
 
-/// Namespace and key.
-type Name = (String, Vec<u8>);
-
 fn history_bytes((namespace, key): &Name) -> u64 {
     HISTORY_OVERHEAD_BYTES + (namespace.len() + key.len()) as u64
 }
@@ -116,7 +114,7 @@ fn history_bytes((namespace, key): &Name) -> u64 {
 /// What a group needs to merge writes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Histories {
-    by_key: BTreeMap<Name, History>,
+    by_key: HistoryTable,
     /// Counted memory of `by_key`.
     bytes: u64,
     /// The version vector: for each node, the counter of its last merged write.
@@ -129,7 +127,7 @@ impl Histories {
     /// The history of a key that the entry `index` changes, from `before`.
     fn open(&mut self, name: Name, index: u64, before: &Present) -> &mut History {
         let bytes = history_bytes(&name);
-        let history = self.by_key.entry(name).or_insert_with(|| {
+        let history = self.by_key.get_or_insert_with(name, || {
             self.bytes += bytes;
             History::new(index, before)
         });
@@ -141,7 +139,7 @@ impl Histories {
     /// replica was replaced before it could merge.
     fn is_superseded(&self, name: &Name, write: &LocalWrite, present: &Present) -> bool {
         let (index, stamp) = self.forgotten;
-        !self.by_key.contains_key(name)
+        !self.by_key.contains(name)
             && write.observed.index < index
             && write.observed.version != present.version
             && write.stamp < stamp
@@ -165,7 +163,7 @@ impl Keys {
         share: Option<Share>,
     ) -> Result<KeyReply, KeyError> {
         let name = (command.namespace().to_owned(), command.key().to_vec());
-        if self.histories.bytes >= HISTORY_BYTES_MAX && !self.histories.by_key.contains_key(&name) {
+        if self.histories.bytes >= HISTORY_BYTES_MAX && !self.histories.by_key.contains(&name) {
             return Err(KeyError::Unconfirmed);
         }
         let before = self.present(at.time, &name);
@@ -258,19 +256,15 @@ impl Keys {
     /// Forgets the histories whose last change is in the entry `index` or before it.
     pub fn forget_histories(&mut self, index: u64) {
         let Histories { by_key, bytes, forgotten, .. } = &mut self.histories;
-        by_key.retain(|name, history| {
-            let stays = history.changed() > index;
-            if !stays {
-                *bytes -= history_bytes(name);
-                *forgotten = (forgotten.0.max(history.changed()), forgotten.1.max(history.last_stamp()));
-            }
-            stays
+        by_key.remove_until(index, |name, history| {
+            *bytes -= history_bytes(name);
+            *forgotten = (forgotten.0.max(history.changed()), forgotten.1.max(history.last_stamp()));
         });
     }
 
     /// Whether [`Self::forget_histories`] would forget any. O(histories).
     pub fn has_history_until(&self, index: u64) -> bool {
-        self.histories.by_key.values().any(|history| history.changed() <= index)
+        self.histories.by_key.iter().any(|(_, history)| history.changed() <= index)
     }
 
     /// The counter of the last write of `node` that was merged. 0: none.
@@ -314,22 +308,24 @@ fn merge_into(history: &mut History, write: LocalWrite, by_default: Option<LogTi
     }
 }
 
-/// In a snapshot: a header with the number of histories, then each of them.
+/// In a snapshot: a header with the number of histories, then each of them, by name.
 type Header = (BTreeMap<NodeId, u64>, (u64, Stamp), u64);
 
 impl Keys {
     pub(crate) fn write_histories(&self, out: &mut BlockWriter) {
         let Histories { by_key, merged, forgotten, .. } = &self.histories;
-        out.record(&(merged, forgotten, by_key.len() as u64));
-        by_key.iter().for_each(|record| out.record(&record));
+        let mut records = Vec::from_iter(by_key.iter());
+        records.sort_unstable_by_key(|(name, _)| *name);
+        out.record(&(merged, forgotten, records.len() as u64));
+        records.iter().for_each(|record| out.record(record));
     }
 
     pub(crate) fn read_histories(&mut self, from: &mut BlockReader<'_>) -> Result<(), BlockError> {
         let missing = || BlockError::Invalid("the histories of keys are truncated".into());
         let (merged, forgotten, count) = from.record::<Header>()?.ok_or_else(missing)?;
         let records = (0..count).map(|_| from.record::<(Name, History)>()?.ok_or_else(missing));
-        let by_key: BTreeMap<Name, History> = records.collect::<Result<_, _>>()?;
-        let bytes = by_key.keys().map(history_bytes).sum();
+        let by_key: HistoryTable = records.collect::<Result<_, _>>()?;
+        let bytes = by_key.iter().map(|(name, _)| history_bytes(name)).sum();
         self.histories = Histories { by_key, bytes, merged, forgotten };
         Ok(())
     }

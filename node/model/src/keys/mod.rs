@@ -11,6 +11,7 @@ mod encoding;
 mod entries;
 mod eviction;
 mod history;
+mod history_table;
 pub mod limits;
 mod merge;
 pub mod scan;
