@@ -74,10 +74,12 @@ impl Guard for NodeGuard {
     }
 
     async fn claimants(&self, resource: Resource, name: &str) -> Result<Vec<Owner>, Refusal> {
-        let claims = self.router.claims().await.map_err(|error| Refusal::Unavailable {
-            message: format!("cannot find out whose {resource} this is: {error}"),
-            hint: Some("longshore status".to_owned()),
-        })?;
+        let wanted = name.to_owned();
+        let claims =
+            self.router.claims(&[(resource, &wanted)]).await.map_err(|error| Refusal::Unavailable {
+                message: format!("cannot find out whose {resource} this is: {error}"),
+                hint: Some("longshore status".to_owned()),
+            })?;
         Ok(claims.on(resource, name))
     }
 

@@ -1,6 +1,6 @@
 //! Commands and reads of sessions, and their replies. Since release 0.10.0.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 use longshore_core::machine::LogTime;
@@ -332,6 +332,12 @@ pub enum SessionRead {
         name: SessionId,
         number: u32,
     },
+    /// As [`Self::Page`], for the sessions that [have](SessionInfo::has_volume) one of these
+    /// volumes. Since release 0.31.0.
+    WithVolumes {
+        after: Option<SessionId>,
+        volumes: BTreeSet<String>,
+    },
 }
 
 /// A session with its stateful runs.
@@ -347,6 +353,14 @@ pub struct SessionInfo {
 /// Empty: there is no such session, or none is left.
 pub type SessionAnswer = Vec<SessionInfo>;
 
+impl Session {
+    /// Whether a restore or a move has created the volume, or has left it behind.
+    pub(super) fn keeps_volume(&self, volume: &str) -> bool {
+        let mut names = self.volumes.values().chain(self.retained.iter().map(|it| &it.volume));
+        names.any(|name| name == volume)
+    }
+}
+
 impl SessionInfo {
     /// The node of the stateful runs. `None`: there are none.
     ///
@@ -359,6 +373,11 @@ impl SessionInfo {
     /// Whether it belongs to a project, as far as its runs and points tell.
     pub fn is_project(&self) -> bool {
         self.runs.iter().any(|run| run.service().is_some()) || self.session.last_deploy().is_some()
+    }
+
+    /// Whether a run uses the volume, or the session keeps it.
+    pub fn has_volume(&self, volume: &str) -> bool {
+        self.runs.iter().any(|run| run.volumes().contains(&volume)) || self.session.keeps_volume(volume)
     }
 
     /// Whether a container with this name belongs to one of the stateful runs.

@@ -296,7 +296,12 @@ impl Sessions {
             SessionRead::Generation { name, number } => {
                 self.by_name.get(&name).and_then(|stored| stored.info_of(number, operations, now))
             }
-            SessionRead::Page { after, concerning } => return self.page(after, concerning, operations, now),
+            SessionRead::Page { after, concerning } => {
+                return self.page(&self.names_concerning(concerning, operations), after, operations, now);
+            }
+            SessionRead::WithVolumes { after, volumes } => {
+                return self.page(&self.names_with(&volumes, operations), after, operations, now);
+            }
         };
         Vec::from_iter(found)
     }
@@ -313,15 +318,12 @@ impl Sessions {
         Some(SessionInfo { session, runs, values: Values::new(), now })
     }
 
-    /// Returns the sessions whose names follow `after`, until the page is full. With `concerning`,
-    /// it returns only those for which that node has something to keep or to do.
-    fn page(
-        &self,
-        after: Option<SessionId>,
+    /// The sessions for which a node has something to keep or to do. `None`: all sessions.
+    fn names_concerning<'a>(
+        &'a self,
         concerning: Option<NodeId>,
-        operations: &Operations,
-        now: LogTime,
-    ) -> SessionAnswer {
+        operations: &'a Operations,
+    ) -> BTreeSet<&'a SessionId> {
         let recorded = self.all().filter(|session| concerning.is_none_or(|node| session.concerns(node)));
         let mut names: BTreeSet<&SessionId> = recorded.map(|session| &session.name).collect();
         // A full list also has the sessions that have containers with volumes, but no record.
@@ -329,7 +331,28 @@ impl Sessions {
             let stateful_runs = operations.kept().filter(|run| !run.volumes().is_empty());
             names.extend(stateful_runs.map(|run| &run.session));
         }
+        names
+    }
 
+    /// The sessions that have one of these volumes.
+    fn names_with<'a>(
+        &'a self,
+        volumes: &BTreeSet<String>,
+        operations: &'a Operations,
+    ) -> BTreeSet<&'a SessionId> {
+        let keeping = self.all().filter(|session| volumes.iter().any(|volume| session.keeps_volume(volume)));
+        let using = operations.kept().filter(|run| run.volumes().iter().any(|name| volumes.contains(*name)));
+        keeping.map(|session| &session.name).chain(using.map(|run| &run.session)).collect()
+    }
+
+    /// Returns the sessions with those of the `names` that follow `after`, until the page is full.
+    fn page(
+        &self,
+        names: &BTreeSet<&SessionId>,
+        after: Option<SessionId>,
+        operations: &Operations,
+        now: LogTime,
+    ) -> SessionAnswer {
         let from = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut page = Vec::new();
         let mut bytes = 0;

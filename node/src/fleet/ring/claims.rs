@@ -3,23 +3,55 @@
 //! Docker cannot add labels, so those from before release 0.17.0 have none. A record also claims
 //! its names on hosts that do not have them yet: a failover would use what it finds there.
 
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use longshore_core::FormatLevel;
 use longshore_model::container::{Owner, Resource};
-use longshore_model::projects::{Pin, Project, ProjectInfo};
+use longshore_model::projects::{Mark, Pin, Project, ProjectInfo};
 use longshore_model::sessions::SessionInfo;
 
 use super::partition_router::{PartitionRouter, PartitionRouterError};
 
-/// All projects and sessions at about one moment.
+const PROJECTS_AT_ONCE: usize = 32;
+
+/// The projects and sessions that may claim some volumes and networks, at about one moment.
 pub(crate) struct Claims {
     projects: Vec<ProjectInfo>,
     sessions: Vec<SessionInfo>,
 }
 
 impl PartitionRouter {
+    /// The result knows only of the claims on `wanted`.
+    ///
     /// # Errors
     /// If a group does not answer.
-    pub(crate) async fn claims(&self) -> Result<Claims, PartitionRouterError> {
-        Ok(Claims { projects: self.projects().await?, sessions: self.all_sessions(None).await? })
+    pub(crate) async fn claims(
+        &self,
+        wanted: &[(Resource, &String)],
+    ) -> Result<Claims, PartitionRouterError> {
+        if !self.knows(FormatLevel::V0_31) {
+            return Ok(Claims { projects: self.projects().await?, sessions: self.all_sessions(None).await? });
+        }
+
+        let mut marks = BTreeSet::new();
+        let mut volumes = BTreeSet::new();
+        for &(resource, name) in wanted {
+            match resource {
+                Resource::Network => marks.insert(Mark::Network(name.clone())),
+                Resource::Volume => {
+                    volumes.insert(name.clone());
+                    marks.insert(Mark::Volume(name.clone()))
+                }
+            };
+        }
+
+        let mut names = self.projects_with(&marks).await?;
+        names.sort();
+        let reads = stream::iter(names).map(|name| async move { self.project(&name).await });
+        let found: Vec<_> = reads.buffered(PROJECTS_AT_ONCE).try_collect().await?;
+        let projects = found.into_iter().flatten().filter(|info| !info.project.is_test()).collect();
+        Ok(Claims { projects, sessions: self.sessions_with(&volumes).await? })
     }
 }
 
@@ -37,12 +69,10 @@ pub(crate) fn project_claims(project: &Project, resource: Resource, name: &str) 
     }
 }
 
-fn session_claim(SessionInfo { session, runs, .. }: &SessionInfo, volume: &str) -> Option<Owner> {
-    let run = runs.iter().find(|run| run.volumes().contains(&volume));
-    let mut names = session.volumes.values().chain(session.retained.iter().map(|it| &it.volume));
+fn session_claim(info: &SessionInfo, volume: &str) -> Option<Owner> {
+    let run = info.runs.iter().find(|run| run.volumes().contains(&volume));
     let user = run.and_then(|run| Owner::of(&run.spec.container).user);
-    (run.is_some() || names.any(|name| name == volume))
-        .then(|| Owner { session: session.name.to_string(), user })
+    info.has_volume(volume).then(|| Owner { session: info.session.name.to_string(), user })
 }
 
 impl Claims {

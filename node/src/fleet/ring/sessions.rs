@@ -1,5 +1,7 @@
 //! Commands and reads of sessions, sent to their groups. Since release 0.10.0.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_model::operations::SessionId;
@@ -68,10 +70,36 @@ impl PartitionRouter {
         partition: PartitionId,
         concerning: Option<NodeId>,
     ) -> Result<SessionAnswer, PartitionRouterError> {
+        self.session_pages(partition, |after| SessionRead::Page { after, concerning }).await
+    }
+
+    /// The sessions that have one of these volumes. Needs release 0.31.0 on all nodes.
+    pub(super) async fn sessions_with(
+        &self,
+        volumes: &BTreeSet<String>,
+    ) -> Result<SessionAnswer, PartitionRouterError> {
+        if volumes.is_empty() {
+            return Ok(SessionAnswer::new());
+        }
+        let read = |after| SessionRead::WithVolumes { after, volumes: volumes.clone() };
+        let groups = stream::iter(first_of_each(self.groups()?));
+        groups
+            .map(|partition| self.session_pages(partition, read))
+            .buffered(GROUPS_LISTED_AT_ONCE)
+            .try_concat()
+            .await
+    }
+
+    /// `read` asks for the page that follows a name.
+    async fn session_pages(
+        &self,
+        partition: PartitionId,
+        read: impl Fn(Option<SessionId>) -> SessionRead,
+    ) -> Result<SessionAnswer, PartitionRouterError> {
         let mut all = SessionAnswer::new();
         loop {
             let after = all.last().map(|info| info.session.name.clone());
-            match self.sessions(partition, SessionRead::Page { after, concerning }).await? {
+            match self.sessions(partition, read(after)).await? {
                 page if page.is_empty() => return Ok(all),
                 page => all.extend(page),
             }

@@ -81,10 +81,12 @@ impl NodeApi {
         if used.is_empty() {
             return Ok(None);
         }
-        let (claims, limits) =
-            (self.router.claims().await.map_err(router_error)?, self.owner_limits(session));
+        let claims = self.router.claims(&used).await.map_err(router_error)?;
+        let limits = self.owner_limits(session);
         let own = Owner { session: session.to_string(), user: Some(self.owner_label()) };
-        let volumes = self.list_volumes(EngineQuery::default()).await?.volumes;
+        let uses_volumes = used.iter().any(|(resource, _)| *resource == Resource::Volume);
+        let volumes =
+            if uses_volumes { self.list_volumes(EngineQuery::default()).await?.volumes } else { Vec::new() };
         for (resource, name) in used {
             let mut owners: Vec<_> = claims.on(resource, name).into_iter().map(Some).collect();
             let is_claimed = !owners.is_empty();

@@ -169,6 +169,23 @@ impl Log {
 }
 
 #[test]
+fn session_is_found_by_the_volumes_that_it_uses_or_has_left_behind() {
+    let is_found = |log: &Log, volume: &str| {
+        let read = Read::Sessions(SessionRead::WithVolumes { after: None, volumes: [volume.into()].into() });
+        let answer = log.state.query(log.at.time, Query { epoch: 0, partition: log.name.partition(), read });
+        answer == Answer::Sessions(vec![log.info()])
+    };
+    let mut log = Log::new();
+    assert!(is_found(&log, "data") && !is_found(&log, "other"));
+
+    log.begin(Task::Move, OTHER).unwrap();
+    log.until(None);
+    let moved = log.info().volumes().remove(0);
+    assert_ne!(moved, "data");
+    assert!(is_found(&log, &moved) && is_found(&log, "data") && !is_found(&log, "other"));
+}
+
+#[test]
 fn move_holds_the_old_container_until_the_switch_and_can_be_undone() {
     let mut log = Log::new();
     log.set("mine");
