@@ -10,6 +10,7 @@ use std::time::Duration;
 use longshore_core::Runtime;
 use longshore_model::projects::Health;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use super::Hosting;
 use super::containers::Hosted;
@@ -18,6 +19,13 @@ use crate::docker::{Changed, ContainerDetails, EngineError, EngineEvent, ExecSpe
 /// The pause between two early checks is a tenth of the container's age, within these limits.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// A node that has restarted may find hundreds of containers that the engine has not checked yet.
+/// All checks at once would overload the engine, time out, and be repeated. So containers that it
+/// finds at this age take turns, and pause for longer after each timeout.
+const OLD_AFTER: Duration = Duration::from_secs(60);
+const OLD_AT_ONCE: usize = 2;
+/// A check that hangs must not hold up the others.
+const TURN_MAX: Duration = Duration::from_secs(2);
 /// The engine's own checks are early enough with this interval.
 const INTERVAL_SHORT: Duration = Duration::from_secs(1);
 /// A check that times out keeps running: the engine has no call to end it.
@@ -27,12 +35,19 @@ const NO_PROGRAM: [i64; 2] = [126, 127];
 /// How long the proxy holds connections for a starting container, in the hope that it gets healthy.
 const HOLD: Duration = Duration::from_secs(3);
 
-#[derive(Default)]
 pub(super) struct Checks {
     /// By container, for its last start.
     early: Mutex<BTreeMap<String, EarlyResult>>,
     /// Unhealthy containers that are not restarted, because all others of their service fail too.
     spared: Mutex<BTreeSet<String>>,
+    /// See [`OLD_AFTER`].
+    turns: Semaphore,
+}
+
+impl Default for Checks {
+    fn default() -> Self {
+        Self { early: Mutex::default(), spared: Mutex::default(), turns: Semaphore::new(OLD_AT_ONCE) }
+    }
 }
 
 #[derive(Clone, PartialEq)]
@@ -52,6 +67,17 @@ impl Checks {
             details.health = early.health;
             details.health_output.clone_from(&early.output);
         }
+    }
+
+    /// Runs the check of an old container once it is its turn.
+    async fn in_turn<T>(&self, check: impl Future<Output = T>) -> T {
+        let turn = self.turns.acquire().await;
+        let mut check = std::pin::pin!(check);
+        if let Ok(result) = Runtime::timeout(TURN_MAX, &mut check).await {
+            return result;
+        }
+        drop(turn);
+        check.await
     }
 
     pub(super) fn retain(&self, exists: impl Fn(&str) -> bool) {
@@ -95,6 +121,8 @@ impl Hosting {
 
     async fn check_until_known(&self, id: &str, started_unix_ms: u64, check: HealthCheck) {
         let (exec, mut timeouts) = (ExecSpec { command: check.command, ..ExecSpec::default() }, 0);
+        let age = || Duration::from_millis(Runtime::unix_time_ms().saturating_sub(started_unix_ms));
+        let is_old = age() >= OLD_AFTER;
         while timeouts < TIMEOUTS_MAX {
             let is_waiting = |it: &Hosted| {
                 it.container.id == id
@@ -104,10 +132,14 @@ impl Hosting {
             if !self.last_hosted().iter().any(is_waiting) {
                 return;
             }
-            let age = Duration::from_millis(Runtime::unix_time_ms().saturating_sub(started_unix_ms));
+            let age = age();
             // The container may still install the program.
             let broken = if age > check.start_period { Health::Unhealthy } else { Health::Starting };
-            let (health, output) = match Runtime::timeout(check.timeout, self.exec(id, &exec)).await {
+            let mut pause = (age / 10).clamp(PAUSE_MIN, PAUSE_MAX);
+            // The time limit begins with the first poll.
+            let run = async { Runtime::timeout(check.timeout, self.exec(id, &exec)).await };
+            let result = if is_old { self.checks.in_turn(run).await } else { run.await };
+            let (health, output) = match result {
                 Ok(Ok((0, _))) => (Health::Healthy, String::new()),
                 Ok(Ok((code, output))) if NO_PROGRAM.contains(&code) => (broken, output),
                 Ok(Ok((_, output))) => (Health::Starting, output),
@@ -115,6 +147,9 @@ impl Hosting {
                 Ok(Err(error)) => (Health::Starting, error.to_string()),
                 Err(_) => {
                     timeouts += 1;
+                    if is_old {
+                        pause = check.timeout.saturating_mul(timeouts);
+                    }
                     (Health::Starting, "it has timed out".to_owned())
                 }
             };
@@ -122,7 +157,7 @@ impl Hosting {
             if health == Health::Healthy {
                 return;
             }
-            Runtime::sleep((age / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            Runtime::sleep(pause).await;
         }
     }
 
@@ -165,5 +200,27 @@ impl Hosting {
             }
             _ => admitted,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use longshore_core::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn old_containers_take_turns_and_a_hanging_check_loses_its_turn() {
+        let checks = Checks::default();
+        let began = Instant::now();
+        let check = |seconds| {
+            checks.in_turn(async move {
+                let start_s = began.elapsed().as_secs();
+                Runtime::sleep(Duration::from_secs(seconds)).await;
+                start_s
+            })
+        };
+        assert_eq!(join_all([1, 1, 30, 30, 1, 1].map(check)).await, [0, 0, 1, 1, 3, 3]);
     }
 }
