@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 /// The kernel lists the listeners first, so the other sockets need not be read.
 const ROWS_MAX: usize = 1_024;
 const LISTENS: &str = "0A";
-/// How long a reading stands in for the next ones, while the container has as many sockets.
+/// How long a reading stands in for the next ones, while the container has as many sockets. It
+/// counts from the reading's end: on an overloaded host, a reading can take longer than this.
 const READING_AGE_MAX: Duration = Duration::from_millis(500);
 
 /// How many TCP sockets a container has of IPv4, and of IPv6. `None`: the kernel does not tell.
@@ -25,6 +26,8 @@ type SocketCounts = [Option<u32>; 2];
 pub(super) struct Listeners {
     /// By the container's first process.
     readings: Mutex<BTreeMap<u32, Reading>>,
+    /// Held during a reading, so that a repeated question waits for its result.
+    turn: Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -49,17 +52,23 @@ impl Listeners {
         counts: SocketCounts,
         read: impl FnOnce() -> Option<Vec<u16>>,
     ) -> Option<Vec<u16>> {
-        let at = Instant::now();
-        {
-            let mut readings = self.readings.lock();
-            readings.retain(|_, reading| reading.at.elapsed() < READING_AGE_MAX);
-            if let Some(reading) = readings.get(&pid).filter(|reading| reading.counts == counts) {
-                return Some(reading.ports.clone());
-            }
+        if let Some(ports) = self.recent(pid, counts) {
+            return Some(ports);
         }
+        let _turn = self.turn.lock();
+        if let Some(ports) = self.recent(pid, counts) {
+            return Some(ports);
+        }
+
         let ports = read()?;
-        self.readings.lock().insert(pid, Reading { at, counts, ports: ports.clone() });
+        self.readings.lock().insert(pid, Reading { at: Instant::now(), counts, ports: ports.clone() });
         Some(ports)
+    }
+
+    fn recent(&self, pid: u32, counts: SocketCounts) -> Option<Vec<u16>> {
+        let mut readings = self.readings.lock();
+        readings.retain(|_, reading| reading.at.elapsed() < READING_AGE_MAX);
+        readings.get(&pid).filter(|reading| reading.counts == counts).map(|reading| reading.ports.clone())
     }
 }
 
@@ -136,6 +145,18 @@ mod tests {
 
         longshore_core::Runtime::sleep(READING_AGE_MAX).await;
         assert_eq!(ports(2, 83), Some(vec![83]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reading_is_reused_too() {
+        let listeners = Listeners::default();
+        let slowly = || {
+            // The clock moves in the first poll.
+            futures_util::FutureExt::now_or_never(tokio::time::advance(Duration::from_secs(2)));
+            Some(vec![80])
+        };
+        listeners.recent_or_new(1, [Some(1), None], slowly);
+        assert_eq!(listeners.recent_or_new(1, [Some(1), None], || Some(vec![81])), Some(vec![80]));
     }
 
     proptest::proptest! {
