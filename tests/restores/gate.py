@@ -64,6 +64,22 @@ def check_first_deploy_without_a_listener_gets_a_warning(hosts):
     hosts.type("down first")
 
 
+def check_listing_of_all_projects_has_the_warnings_and_states_of_each(hosts):
+    def facts(view):
+        states = [container["state"] for service in view["services"] for container in service["containers"]]
+        return states, any("does not listen on port 80" in problem for problem in view["problems"])
+
+    def listed():
+        return {view["name"]: facts(view) for view in hosts.view("ls") if view["name"] in ("lab", "deaf")}
+
+    hosts.up("deaf", {"web": server(hosts, "127.0.0.1:80", ports=["8081:80"], restart="no")}, "--on p2")
+    same(listed(), {"lab": (["running"], False), "deaf": (["running"], True)})
+
+    hosts.docker(2, "kill", "deaf-web")
+    assert listed()["deaf"][0] != ["running"]
+    hosts.type("down deaf")
+
+
 def check_listener_on_loopback_is_rolled_back(hosts):
     for keys in ({}, {"healthcheck": {"test": "busybox wget -qO- 127.0.0.1/version", "interval": "2s", "timeout": "2s"}}):
         with served_throughout(hosts):

@@ -27,6 +27,8 @@ use crate::wire::{self, Answer, Responder};
 
 /// A plan waits for the slowest host. A dead one is noticed in about this time anyway.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A look at many projects gets that time for each so many of them.
+const PROJECTS_PER_TIMEOUT: usize = 16;
 /// How long a proxy may take to start, and an engine to read a log while it starts the container
 /// again.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(8);
@@ -46,6 +48,7 @@ fn timeout_of(call: &Call) -> Duration {
         | Call::AccessLog { .. } => CALL_TIMEOUT + SLOW_TIMEOUT,
         Call::Survey { .. } | Call::FindVolumes(_) | Call::MissingSubfolders { .. } => SURVEY_TIMEOUT,
         Call::AddFiles { .. } => ADD_FILES_TIMEOUT,
+        Call::LookAtMany(projects) => CALL_TIMEOUT * projects.len().div_ceil(PROJECTS_PER_TIMEOUT) as u32,
         _ => CALL_TIMEOUT,
     }
 }

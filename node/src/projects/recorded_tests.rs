@@ -69,6 +69,7 @@ fn requests_and_replies_are_encoded_as_recorded() {
     let archive = longshore_model::build::BuildContext { digest: [3; 32], bytes: 860, holder: NodeId(861) };
     let calls = each![
         ("look", Call::Look { project: "shop".into(), revision: 818 }),
+        ("call.look_at_many", Call::LookAtMany([("shop".into(), 863)].into())),
         ("prepare", Call::Prepare { revision: 819, containers: vec![ContainerSpec::of(image())] }),
         ("output", Call::Output("id".into())),
         ("routes", Call::Routes(routes())),

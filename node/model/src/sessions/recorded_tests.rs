@@ -205,6 +205,10 @@ fn check_commands(records: &mut Records) {
     records.check_standard(each![
         ("read-one", SessionRead::One { name: session().name, with_values: true }),
         ("read-generation", SessionRead::Generation { name: session().name, number: 471 }),
+        (
+            "read-with-volumes",
+            SessionRead::WithVolumes { after: Some(session().name), volumes: ["data".into()].into() }
+        ),
         ("read-of-run", SessionRead::OfRun(JOB)),
         ("read-of-point", SessionRead::OfPoint(PointId(JOB))),
         ("read-page", SessionRead::Page { after: Some(session().name), concerning: Some(NODE) }),

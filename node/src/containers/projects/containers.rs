@@ -29,9 +29,12 @@ const LOOK_AGE_MAX: Duration = Duration::from_millis(500);
 const LOOK_GAP_MAX: Duration = Duration::from_secs(10);
 /// An engine that hangs must not keep the proxy from getting routes.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most time that a look at many projects spends on finding their listeners. The kernel takes
-/// milliseconds for each container.
-const LISTENERS_TIME_MAX: Duration = Duration::from_millis(500);
+/// Most time that a look at many projects spends on finding listeners: so much for each container,
+/// but at least the minimum. The kernel of an idle host with 24 GiB needs half of that.
+const LISTENERS_TIME_EACH: Duration = Duration::from_millis(15);
+const LISTENERS_TIME_MIN: Duration = Duration::from_millis(500);
+/// A younger container may begin to listen at any moment.
+const SETTLED_AFTER: Duration = Duration::from_secs(60);
 /// Most changed containers that are remembered one by one.
 const CHANGED_MAX: usize = 1_024;
 /// The longest that a start may take. An older container has run without this node seeing it.
@@ -284,15 +287,20 @@ impl Hosting {
         let silent = |_| EngineError::Undecided { detail: "about containers: the engine is slow".to_owned() };
         match scope {
             Scope::Changed(mut ids) => {
-                let has_changes = !ids.is_empty();
+                // A changed container may have listened in the network of another one.
+                let is_on_its_own = |id: &String| {
+                    known.iter().any(|it| it.container.id == *id && it.details.joined.is_empty())
+                };
+                let doubts_listeners = !ids.iter().all(is_on_its_own);
                 for it in known {
                     match it.needs_look(project) {
                         _ if ids.contains(&it.container.id) => {}
                         true if it.awaited_name().is_some() => _ = ids.insert(it.container.id.clone()),
                         // It has its name, so the details suffice.
                         true => found.push(it.container.clone()),
-                        // A changed container may have listened in the network of this one.
-                        false if has_changes => all.push(Hosted { listening: Arc::default(), ..it.clone() }),
+                        false if doubts_listeners => {
+                            all.push(Hosted { listening: Arc::default(), ..it.clone() })
+                        }
                         false => all.push(it.clone()),
                     }
                 }
@@ -370,8 +378,8 @@ impl Hosting {
         &self,
         projects: &BTreeSet<&str>,
     ) -> Result<BTreeMap<String, Vec<SeenContainer>>, EngineError> {
-        let deadline = Instant::now() + LISTENERS_TIME_MAX;
         let hosted = self.hosted_after_listing().await?;
+        let deadline = Instant::now() + LISTENERS_TIME_MIN.max(LISTENERS_TIME_EACH * hosted.len() as u32);
         let watched_ms = self.local.note_look();
 
         let mut all = BTreeMap::<String, Vec<SeenContainer>>::new();
@@ -389,14 +397,15 @@ impl Hosting {
         Ok(all)
     }
 
-    /// Does not wait for events: one listing shows which containers are still well, and only the
-    /// others are read again.
+    /// Does not wait for events: one listing shows which containers are still well. Only the others
+    /// are read again, and those that have just started.
     async fn hosted_after_listing(&self) -> Result<Arc<Vec<Hosted>>, EngineError> {
         let Ok(engine) = self.engine() else { return Ok(Arc::default()) };
         let listed = engine.list_recent_containers().await?;
         let well = BTreeSet::from_iter(listed.iter().filter(|it| it.is_well()).map(|it| &it.id));
         for known in self.last_hosted().iter() {
-            if !known.is_healthy() || !well.contains(&known.container.id) {
+            let is_settled = known.is_healthy() && known.running_for() >= Some(SETTLED_AFTER);
+            if !is_settled || !well.contains(&known.container.id) {
                 self.local.doubt(&known.container.id);
             }
         }
