@@ -39,6 +39,7 @@ mod names;
 mod parting;
 mod point;
 mod protection;
+mod reads;
 mod record;
 #[cfg(test)]
 pub(crate) mod recorded_tests;
