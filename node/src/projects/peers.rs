@@ -27,7 +27,7 @@ use crate::wire::{self, Answer, Responder};
 
 /// A plan waits for the slowest host. A dead one is noticed in about this time anyway.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// A look at many projects gets that time for each so many of them.
+/// A look at many projects gets one [`CALL_TIMEOUT`] for this many of them, up to [`SLOW_TIMEOUT`].
 const PROJECTS_PER_TIMEOUT: usize = 16;
 /// How long a proxy may take to start, and an engine to read a log while it starts the container
 /// again.
@@ -48,7 +48,9 @@ fn timeout_of(call: &Call) -> Duration {
         | Call::AccessLog { .. } => CALL_TIMEOUT + SLOW_TIMEOUT,
         Call::Survey { .. } | Call::FindVolumes(_) | Call::MissingSubfolders { .. } => SURVEY_TIMEOUT,
         Call::AddFiles { .. } => ADD_FILES_TIMEOUT,
-        Call::LookAtMany(projects) => CALL_TIMEOUT * projects.len().div_ceil(PROJECTS_PER_TIMEOUT) as u32,
+        Call::LookAtMany(projects) => {
+            SLOW_TIMEOUT.min(CALL_TIMEOUT * projects.len().div_ceil(PROJECTS_PER_TIMEOUT) as u32)
+        }
         _ => CALL_TIMEOUT,
     }
 }

@@ -29,10 +29,12 @@ const LOOK_AGE_MAX: Duration = Duration::from_millis(500);
 const LOOK_GAP_MAX: Duration = Duration::from_secs(10);
 /// An engine that hangs must not keep the proxy from getting routes.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most time that a look at many projects spends on finding listeners: so much for each container,
-/// but at least the minimum. The kernel of an idle host with 24 GiB needs half of that.
+/// The time that a look at many projects may spend on listeners, for each container. The kernel of
+/// an idle host with 24 GiB needs about 7 ms.
 const LISTENERS_TIME_EACH: Duration = Duration::from_millis(15);
+/// The limits of that time for all containers.
 const LISTENERS_TIME_MIN: Duration = Duration::from_millis(500);
+const LISTENERS_TIME_MAX: Duration = Duration::from_secs(5);
 /// A younger container may begin to listen at any moment.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 /// Most changed containers that are remembered one by one.
@@ -379,7 +381,8 @@ impl Hosting {
         projects: &BTreeSet<&str>,
     ) -> Result<BTreeMap<String, Vec<SeenContainer>>, EngineError> {
         let hosted = self.hosted_after_listing().await?;
-        let deadline = Instant::now() + LISTENERS_TIME_MIN.max(LISTENERS_TIME_EACH * hosted.len() as u32);
+        let time = LISTENERS_TIME_EACH * hosted.len() as u32;
+        let deadline = Instant::now() + time.clamp(LISTENERS_TIME_MIN, LISTENERS_TIME_MAX);
         let watched_ms = self.local.note_look();
 
         let mut all = BTreeMap::<String, Vec<SeenContainer>>::new();
