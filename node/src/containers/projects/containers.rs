@@ -374,8 +374,8 @@ impl Hosting {
         Ok(all)
     }
 
-    /// The containers of these projects, by project. For listings, and not for the health gate: the
-    /// listeners may be as old as [`LISTING_AGE_MAX`], or unknown.
+    /// The containers of these projects, by project. An overloaded host reports the remaining ones
+    /// without their listeners, rather than answer too late.
     pub(crate) async fn containers_of_many(
         &self,
         projects: &BTreeSet<&str>,
@@ -388,11 +388,9 @@ impl Hosting {
         let mut all = BTreeMap::<String, Vec<SeenContainer>>::new();
         for it in hosted.iter().filter(|it| projects.contains(it.label(PROJECT_LABEL))) {
             let project = it.label(PROJECT_LABEL);
-            let listening = match it.listening.get() {
-                Some(known) => known.clone(),
-                None if Instant::now() < deadline => self.listening_ports(project, it).await,
-                None => None,
-            };
+            // A server can close its port without an event, so an earlier reading does not count.
+            let is_worth_reading = it.details.running_ms.is_some() && Instant::now() < deadline;
+            let listening = if is_worth_reading { self.read_listeners(it).await } else { None };
             let mut seen = self.report_on(it, listening, watched_ms);
             seen.running_ms = seen.running_ms.map(|ms| ms + it.read.elapsed().as_millis() as u64);
             all.entry(project.to_owned()).or_default().push(seen);
@@ -438,13 +436,17 @@ impl Hosting {
     /// `None`: the container does not run, or this host cannot tell.
     async fn listening_ports(&self, project: &str, hosted: &Hosted) -> Option<Vec<u16>> {
         hosted.details.running_ms?;
-        let read = || self.parts.host.listening_ports(&hosted.container.id, &hosted.details);
+        let read = || self.read_listeners(hosted);
         // The kernel walks all its sockets for a reading. Only a hidden container is in a hurry.
         if self.is_admitted(project, hosted.origin.sub) {
             hosted.listening.get_or_init(read).await.clone()
         } else {
             read().await
         }
+    }
+
+    async fn read_listeners(&self, hosted: &Hosted) -> Option<Vec<u16>> {
+        self.parts.host.listening_ports(&hosted.container.id, &hosted.details).await
     }
 
     /// Whether the engine has run ever since the container's last start. Then neither a reboot nor
