@@ -9,7 +9,7 @@ use longshore_core::NodeId;
 use longshore_core::detector::PeerState;
 use longshore_model::sessions::Point;
 use longshore_volumes::archive::TarPart;
-use longshore_volumes::{Chunk, Opener, PackInfo, PointKeys, Root, Tree};
+use longshore_volumes::{Chunk, Opener, PackInfo, PointKeys, Root, Tree, TreeDecoder};
 
 use super::Points;
 use super::calls::{ByteRange, PACKS_MAX, PIECE_BYTES, RANGES_MAX};
@@ -17,8 +17,6 @@ use super::failure::{Failure, blocking};
 
 /// Chunks of trees that are read at a time: about 4 MiB.
 const TREE_CHUNKS: usize = 256;
-/// Most memory that is reserved before the trees are read. A damaged root can announce any size.
-const TREE_BYTES_AHEAD_MAX: usize = 256 << 20;
 
 /// A point whose root has been read.
 pub(super) struct Source {
@@ -165,14 +163,16 @@ impl Source {
 
     /// The list of files of each of the root's volumes.
     pub(super) async fn trees(&self) -> Result<Vec<Tree>, Failure> {
-        let announced: usize = self.root.trees.iter().map(|chunk| chunk.len as usize).sum();
-        let mut bytes = Vec::with_capacity(announced.min(TREE_BYTES_AHEAD_MAX));
-        for chunks in self.root.trees.chunks(TREE_CHUNKS) {
-            for chunk in self.read(chunks.to_vec()).await? {
-                bytes.extend(chunk);
-            }
+        let mut decoder = TreeDecoder::of(&self.root);
+        let mut batches = self.root.trees.chunks(TREE_CHUNKS);
+        let last_batch = batches.next_back().unwrap_or_default();
+        for batch in batches {
+            let contents = self.read(batch.to_vec()).await?;
+            decoder = blocking(move || decoder.feed(contents).map(|()| decoder)).await?;
         }
-        blocking(move || Tree::decode_all(&bytes)).await
+
+        let contents = self.read(last_batch.to_vec()).await?;
+        blocking(move || decoder.finish(contents)).await
     }
 
     /// The list of files of the hidden volume, which has images, mounted files and caches.

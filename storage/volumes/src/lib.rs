@@ -28,6 +28,7 @@ mod single;
 mod tests;
 mod threads;
 mod tree;
+mod tree_decoder;
 mod untar;
 
 use std::io;
@@ -47,6 +48,7 @@ pub use scan::{Pending, Round, SETTLED_AFTER, Scanner};
 pub use seal::{Opener, PointKeys};
 pub use single::{SINGLE_FILE, SingleFile};
 pub use tree::{Entry, Extent, Tree};
+pub use tree_decoder::TreeDecoder;
 
 /// Why a point cannot be written or read.
 #[derive(Debug, thiserror::Error)]

@@ -3,19 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bincode::de::Decoder;
-use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
-use crate::PointError;
 use crate::chunk::Chunk;
 use crate::files::{Details, Kind, Stat};
 
-/// Most bytes of the encoded trees of one point, which are held in memory. That is enough for about
-/// 300 GiB in large files, or five million small ones.
+/// Most bytes of the encoded trees of one point. Its trees are held in memory. That is enough for
+/// about 300 GiB in large files, or five million small ones.
 pub(crate) const TREES_BYTES_MAX: usize = 1 << 30;
-/// Most room for new files in a decoded tree.
-const SPARE_ENTRIES_MAX: usize = 100_000;
 
 /// A chunk of a file, and its position there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -72,28 +67,10 @@ impl Entry {
 }
 
 /// The files of a volume, sorted by path. So a folder comes before what is in it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Encode)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Tree {
     pub entries: Vec<Entry>,
 }
-
-/// Decodes the entries like a `Vec`, with spare capacity. Unused capacity takes no memory. Without
-/// it, the first new file would copy the whole list.
-impl<Context> Decode<Context> for Tree {
-    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let len = usize::decode(decoder)?;
-        // This checks the length against the decoder's limit.
-        decoder.claim_container_read::<Entry>(len)?;
-        let mut entries = Vec::with_capacity(len + SPARE_ENTRIES_MAX.min(len / 4));
-        for _ in 0..len {
-            decoder.unclaim_bytes_read(size_of::<Entry>());
-            entries.push(Entry::decode(decoder)?);
-        }
-        Ok(Self { entries })
-    }
-}
-
-bincode::impl_borrow_decode!(Tree);
 
 impl Tree {
     pub fn find(&self, path: &[u8]) -> Option<&Entry> {
@@ -165,17 +142,6 @@ impl Tree {
     /// Bytes of all files, without holes.
     pub fn bytes(&self) -> u64 {
         self.chunks().map(|chunk| u64::from(chunk.len)).sum()
-    }
-
-    /// Decodes the trees of a point from the bytes of [`Root::trees`](crate::Root::trees).
-    ///
-    /// # Errors
-    /// [`PointError::Damaged`] if they are no trees.
-    pub fn decode_all(bytes: &[u8]) -> Result<Vec<Self>, PointError> {
-        // Numbers take more bytes in memory than encoded.
-        let config = bincode::config::standard().with_limit::<{ 4 * TREES_BYTES_MAX }>();
-        let decoded = bincode::decode_from_slice(bytes, config);
-        decoded.map(|(trees, _)| trees).map_err(|_| PointError::Damaged("its list of files is invalid"))
     }
 }
 

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use longshore_model::partition::CatalogEntry;
 use longshore_model::sessions::{LastPoint, PointId};
 use longshore_offsite::{ErrorKind, StoredPoint, Target, TargetError};
-use longshore_volumes::{Chunk, Opener, Outline, PackInfo, PointError, PointKeys, Root, Tree};
+use longshore_volumes::{Chunk, Opener, Outline, PackInfo, PointError, PointKeys, Root, TreeDecoder};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, mpsc};
 
@@ -142,13 +142,13 @@ impl TargetSource {
 
     /// Downloads the list of files of each volume.
     async fn read_outline(&self) -> Result<Outline, Failure> {
-        let mut bytes = Vec::new();
+        let mut decoder = TreeDecoder::of(&self.root);
         for chunks in self.root.trees.chunks(BATCH_CHUNKS) {
             let read = self.read_all(chunks).await;
-            bytes.extend(read.map_err(|failure| failure.at("the list of files"))?);
+            decoder.feed(vec![read.map_err(|failure| failure.at("the list of files"))?])?;
         }
         let names = self.root.volumes.iter().map(|volume| volume.name.clone());
-        Ok(Outline(names.zip(Tree::decode_all(&bytes)?).collect()))
+        Ok(Outline(names.zip(decoder.finish(Vec::new())?).collect()))
     }
 
     /// The plain bytes of these chunks, one after the other.

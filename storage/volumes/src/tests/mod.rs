@@ -76,7 +76,7 @@ impl Store {
     fn load(&self, root: [u8; 32]) -> Result<(Root, Vec<Tree>), PointError> {
         let root = Root::open(&keys(), &self.0[&root])?;
         let bytes: Result<Vec<_>, _> = root.trees.iter().map(|chunk| self.read(&root, chunk)).collect();
-        Ok((root, Tree::decode_all(&bytes?.concat())?))
+        Ok((root, TreeDecoder::default().finish(bytes?)?))
     }
 
     fn fill(&self, root: [u8; 32], into: &Arc<dyn VolumeFiles>, has: &Tree) -> Result<usize, PointError> {

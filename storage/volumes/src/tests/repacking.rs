@@ -37,7 +37,7 @@ fn repacked_point_has_the_same_files_and_needs_only_the_new_keys() {
         let sealed = &packs[chunk.pack as usize].bytes[chunk.offset as usize..][..chunk.stored as usize];
         Opener::new(&new_keys).open(chunk, sealed).unwrap()
     };
-    let trees = Tree::decode_all(&Vec::from_iter(root.trees.iter().flat_map(read))).unwrap();
+    let trees = TreeDecoder::default().finish(root.trees.iter().map(read).collect()).unwrap();
     let tar = trees[0].entries.iter().flat_map(|entry| parts("data", entry)).flat_map(|part| match part {
         TarPart::Bytes(bytes) => bytes,
         TarPart::Chunk(chunk) => read(&chunk),
