@@ -3,6 +3,8 @@
 import contextlib
 import http.client
 import json
+import os
+import signal
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +15,8 @@ NAME = "lab.test"
 PUBLISHED = 8080
 # With this, a container has 15 s to listen.
 MONITOR = "2s"
+# A listing does not inspect a container that has been well for this long.
+SETTLED_S = 60
 
 
 def server(hosts, listen="80", wait_s=0, **keys):
@@ -78,6 +82,27 @@ def check_listing_of_all_projects_has_the_warnings_and_states_of_each(hosts):
     hosts.docker(2, "kill", "deaf-web")
     assert listed()["deaf"][0] != ["running"]
     hosts.type("down deaf")
+
+
+def check_port_that_an_old_container_closes_is_listed_at_once(hosts):
+    def has_warning():
+        [view] = [view for view in hosts.view("ls") if view["name"] == "tired"]
+        return any("does not listen on port 80" in problem for problem in view["problems"])
+
+    command = ["sh", "-c", "busybox httpd -f -h /; sleep 3600"]
+    hosts.up("tired", {"web": server(hosts, ports=["8081:80"], command=command)}, "--on p2")
+    settled_at = time.monotonic() + SETTLED_S
+    # `docker exec` would be an event, after which the node reads the container anyway.
+    processes = [line.split(maxsplit=1) for line in hosts.docker(2, "top", "tired-web", "-o", "pid,args").splitlines()]
+    [httpd] = [int(process) for process, arguments in processes if arguments.startswith("busybox httpd")]
+    while time.monotonic() < settled_at:
+        assert not has_warning()
+        time.sleep(2)
+
+    os.kill(httpd, signal.SIGKILL)
+    eventually(lambda: not os.path.exists(f"/proc/{httpd}"))
+    assert has_warning()
+    hosts.type("down tired")
 
 
 def check_listener_on_loopback_is_rolled_back(hosts):
