@@ -2,7 +2,7 @@
 
 Usage: unit.py UNIT_FILE [PATH_IN_THE_UNIT=PATH_HERE]... -- COMMAND...
 
-It applies CapabilityBoundingSet, NoNewPrivileges, MemoryDenyWriteExecute, ProtectSystem=strict with its writable paths,
+It applies Environment, CapabilityBoundingSet, NoNewPrivileges, MemoryDenyWriteExecute, ProtectSystem=strict with its paths,
 RestrictAddressFamilies and RestrictNamespaces; and SystemCallFilter if `systemd-analyze` is installed. Tests keep their files in
 /tmp, so there is no PrivateTmp. scripts/test-packages has the real systemd.
 
@@ -152,7 +152,8 @@ def execute(unit: Unit, places: dict[str, str], command: list[str]) -> NoReturn:
     # Python ignores them, and the command would inherit that.
     for ignored in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(ignored, signal.SIG_DFL)
-    os.execvpe(command[0], command, {**os.environ, "SYSTEMD_EXEC_PID": str(os.getpid())})
+    variables = dict(word.split("=", 1) for word in unit.get("Environment", []))
+    os.execvpe(command[0], command, {**os.environ, **variables, "SYSTEMD_EXEC_PID": str(os.getpid())})
 
 
 def manage(requests: socket.socket) -> NoReturn:
