@@ -24,7 +24,7 @@ from fleet import Fleet, running_fleet, until
 
 LONGSHORE, OLDER, IMAGE, *HOSTS = sys.argv[1:]
 SOCKETS, ADDRESSES = HOSTS[0::2], HOSTS[1::2]
-RATE, FAILOVERS, ROUNDS, LARGE_MIB = 200, 7, 9, 512
+RATE, FAILOVERS, ROUNDS, LARGE_MIB = 200, 2, 9, 512
 SITE = """
 services:
   web:
@@ -130,12 +130,19 @@ def under_requests(what, work):
     return not errors
 
 
+def running_containers():
+    return [it for engine in SOCKETS for it in subprocess.check_output(["docker", "-H", f"unix://{engine}", "ps", "-q"]).split()]
+
+
 def failovers(hosts):
-    """The link of the host is cut, which is all that others see of its death."""
+    """The link of the host is cut, which is all that others see of its death.
+
+    Its return counts as a false alarm, and doubles the fleet's patience with it. So each host dies only once."""
     times = []
     for number in range(FAILOVERS):
         dying = 1 + number % 2
         hosts.site(9, "--on", f"p{dying + 1}")
+        until("the container on the former host to go", lambda: len(running_containers()) == 1)
         subprocess.run(["ip", "link", "set", namespace(dying), "down"], check=True)
         began = time.monotonic()
         try:
