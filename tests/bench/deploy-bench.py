@@ -24,7 +24,7 @@ from fleet import Fleet, running_fleet, until
 
 LONGSHORE, OLDER, IMAGE, *HOSTS = sys.argv[1:]
 SOCKETS, ADDRESSES = HOSTS[0::2], HOSTS[1::2]
-RATE, FAILOVERS, ROUNDS, LARGE_MIB = 200, 2, 9, 512
+RATE, FAILOVERS, ROUNDS, LARGE_MIB = 200, 7, 9, 512
 SITE = """
 services:
   web:
@@ -135,9 +135,7 @@ def running_containers():
 
 
 def failovers(hosts):
-    """The link of the host is cut, which is all that others see of its death.
-
-    Its return counts as a false alarm, and doubles the fleet's patience with it. So each host dies only once."""
+    """The link of the host is cut, which is all that others see of its death."""
     times = []
     for number in range(FAILOVERS):
         dying = 1 + number % 2

@@ -2,9 +2,10 @@
 
 Usage: unit.py UNIT_FILE [PATH_IN_THE_UNIT=PATH_HERE]... -- COMMAND...
 
-It applies Environment, CapabilityBoundingSet, NoNewPrivileges, MemoryDenyWriteExecute, ProtectSystem=strict with its paths,
-RestrictAddressFamilies and RestrictNamespaces; and SystemCallFilter if `systemd-analyze` is installed. Tests keep their files in
-/tmp, so there is no PrivateTmp. scripts/test-packages has the real systemd.
+It applies Environment, CapabilityBoundingSet, NoNewPrivileges, MemoryDenyWriteExecute,
+ProtectSystem=strict with its writable paths, RestrictAddressFamilies and RestrictNamespaces; and
+SystemCallFilter if `systemd-analyze` is installed. Tests keep their files in /tmp, so there is no
+PrivateTmp. scripts/test-packages has the real systemd.
 
 The command can use `systemd-run`. That starts a program outside its limits, and under those that `--property` names.
 """
