@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -31,6 +32,11 @@ use crate::web::{Load, Protocol};
 /// How long a connection waits for a container. A failover takes up to 5 s, and a connection from
 /// its first moment should see its end.
 const WAIT_MAX: Duration = Duration::from_secs(8);
+/// The wait is longer by this much if all hosts of the service are silent. After false alarms, the
+/// fleet itself waits that long before it begins a failover.
+const SILENT_HOST_WAIT: Duration = Duration::from_secs(12);
+/// When a waiting connection looks for that. The tunnel notices a silence within 1.5 s.
+const SILENCE_NOTICED_AFTER: Duration = Duration::from_secs(2);
 /// Then a request goes to the old version.
 const CANARY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The node names a container only after it has started, and may have asked. So this many queries
@@ -279,7 +285,7 @@ impl Router {
         self.state.lock().connections.clone()
     }
 
-    /// Connects a client of this host. Waits up to [`WAIT_MAX`] for a container.
+    /// Connects a client of this host. Waits for a container; see [`WAIT_MAX`].
     pub(crate) async fn connect<'a>(&'a self, opening: &'a Opening) -> Option<Upstream<'a>> {
         Some(self.connect_by(opening, Choice::default()).await?.1)
     }
@@ -294,8 +300,28 @@ impl Router {
         opening: &'a Opening,
         choice: Choice,
     ) -> Option<(Candidate, Upstream<'a>)> {
-        let limit = if opening.is_for_canary { CANARY_WAIT_MAX } else { WAIT_MAX };
-        Runtime::timeout(limit, self.search(opening, choice)).await.ok()?
+        let is_forwarded = choice.is_forwarded;
+        let mut search = pin!(self.search(opening, choice));
+        if opening.is_for_canary {
+            return Runtime::timeout(CANARY_WAIT_MAX, search).await.ok()?;
+        }
+
+        let mut deadline = Runtime::now() + WAIT_MAX;
+        if let Ok(found) = Runtime::timeout(SILENCE_NOTICED_AFTER, &mut search).await {
+            return found;
+        }
+        if !is_forwarded && self.has_only_silent_hosts(opening) {
+            deadline += SILENT_HOST_WAIT;
+        }
+        Runtime::timeout_at(deadline, search).await.ok()?
+    }
+
+    /// Whether the service has containers, but only on other hosts that do not answer.
+    fn has_only_silent_hosts(&self, opening: &Opening) -> bool {
+        let State { table, tunnel, .. } = &*self.state.lock();
+        let Some(service) = opening.service(table) else { return false };
+        let answers = |node: &u64| tunnel.as_ref().is_some_and(|tunnel| tunnel.is_responsive(*node));
+        service.backends.is_empty() && !service.nodes.is_empty() && !service.nodes.iter().any(answers)
     }
 
     /// Whose turn a request is: all containers have one, on whichever host. One of this host is
@@ -464,6 +490,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::routes::{Routes, ServiceRoutes};
     use crate::test_cases::{damaged, seeded};
 
     fn opening(service: &str, port: u16) -> Opening {
@@ -480,6 +507,30 @@ mod tests {
         assert!(matches!(router.connect(&opening).now_or_never(), Some(None)));
         waiting.pop();
         assert!(router.connect(&opening).now_or_never().is_none());
+    }
+
+    /// For how many seconds a connection waits, if the service is on these nodes and none answers.
+    async fn wait_s(nodes: Vec<u64>) -> u64 {
+        let web = ServiceRoutes {
+            project: "shop".into(),
+            name: "web".into(),
+            exposed: vec![80],
+            nodes,
+            ..ServiceRoutes::default()
+        };
+        let router = Router::new(Default::default());
+        router.set_table(Table::new(&Routes { services: vec![web.into()], ..Routes::default() }));
+        let opening = Opening { is_public: false, ..opening("web", 80) };
+
+        let began = Runtime::now();
+        assert!(router.connect(&opening).await.is_none());
+        began.elapsed().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_outlasts_the_longest_wait_for_a_silent_host() {
+        assert_eq!(wait_s(vec![2]).await, 20);
+        assert_eq!(wait_s(Vec::new()).await, 8);
     }
 
     proptest! {

@@ -30,7 +30,8 @@ pub(crate) const PROCESS_AWAY_MAX: Duration = Duration::from_secs(45);
 pub(super) const PROXY_ANSWER_HOLDS: Duration = Duration::from_millis(1_500);
 /// Only its engine is away, which may be restarting or getting a new version.
 pub(crate) const ENGINE_AWAY_MAX: Duration = Duration::from_secs(45);
-/// Each false alarm doubles the patience with a host, up to this many times.
+/// Each false alarm doubles the patience with a host, up to this many times. The proxy's
+/// `SILENT_HOST_WAIT` must cover the result.
 pub(super) const FALSE_ALARMS_MAX: u32 = 3;
 /// They are forgotten after this time without another one.
 pub(super) const FALSE_ALARMS_HOLD: Duration = Duration::from_mins(30);
