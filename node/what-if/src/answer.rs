@@ -69,8 +69,11 @@ pub fn host_losses(fleet: &Fleet, only: Option<&str>) -> Vec<HostLoss> {
         let mut forecast = forecast(fleet, &event, &Limits::default(), depth);
         // Hosts that are silent already count as dead too, but the sentence is about this one.
         forecast.hosts = fleet.names([host]);
+        let silent_hosts = fleet.names(fleet.silent.iter().copied().filter(|node| *node != host));
         for (application, project) in projects {
-            all.push(host_loss(&forecast, project.name.as_str(), &facts_of(application, project)));
+            let mut facts = facts_of(application, project);
+            facts.silent_hosts.clone_from(&silent_hosts);
+            all.push(host_loss(&forecast, project.name.as_str(), &facts));
         }
     }
     all

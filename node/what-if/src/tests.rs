@@ -53,6 +53,19 @@ fn fixes(forecast: &Forecast) -> Vec<(FindingKind, &str)> {
 }
 
 #[test]
+fn line_about_a_host_names_the_others_that_are_silent() {
+    let line_while_silent = |nodes: &[u64]| {
+        let mut fleet = with(3, &["db"], MAX_LOSS, |_| {});
+        fleet.silent = nodes.iter().copied().map(NodeId).collect();
+        host_losses(&fleet, None).remove(0).line
+    };
+    let first = sample::fleet(3).names([NodeId(1)]).concat();
+    assert!(line_while_silent(&[1]).contains(&format!(" (while {first} does not respond)")));
+    assert!(!line_while_silent(&[]).contains("respond"));
+    assert!(!line_while_silent(&[3]).contains("respond"), "that is the project's own host");
+}
+
+#[test]
 fn fix_is_printed_only_for_what_it_removes() {
     let points = "longshore project set shop --points every=15m,keep=24h";
     let both = &*format!("{points} --failover auto --max-loss 20m");

@@ -17,6 +17,8 @@ pub struct ProjectFacts {
     pub max_loss_ms: Option<u64>,
     /// Its mirror is in sync.
     pub is_mirrored: bool,
+    /// The other hosts that do not respond now. The forecast counts them as dead.
+    pub silent_hosts: Vec<String>,
 }
 
 /// `forecast`: that of the death of the project's host.
@@ -30,9 +32,10 @@ pub fn host_loss(forecast: &Forecast, project: &str, facts: &ProjectFacts) -> Ho
     }
 
     let line = format!(
-        "If {host} dies: {project} {}, and {}{}",
+        "If {host} dies: {project} {}, and {}{}{}",
         outage(view, &host, facts),
         loss(view, facts),
+        silence(&facts.silent_hosts),
         way_back(forecast, view).map(|command| format!("; then run `{command}`")).unwrap_or_default()
     );
     HostLoss { project: project.to_owned(), host, line, brief: brief(view, facts) }
@@ -70,6 +73,15 @@ fn loss(view: &ProjectForecast, facts: &ProjectFacts) -> String {
         (None, None) => {
             format!("loses {nothing}; that changes with its first write to {}", listed(unwritten))
         }
+    }
+}
+
+/// Names the hosts without which the outcome may be worse than usual.
+fn silence(hosts: &[String]) -> String {
+    match hosts {
+        [] => String::new(),
+        [host] => format!(" (while {host} does not respond)"),
+        _ => format!(" (while {} do not respond)", listed(hosts)),
     }
 }
 
