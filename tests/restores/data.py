@@ -195,6 +195,18 @@ def check_schedule_keeps_what_is_left_out_and_asks_before_it_deletes(hosts):
     hosts.type("project set keep --no-points")
 
 
+def check_file_is_fetched_by_the_name_that_the_listing_shows(hosts):
+    up(hosts, "odd", ["data:/data"])
+    shell(hosts, "odd", r'cd /data; echo latin >"$(printf "caf\351")"; echo lines >"$(printf "a\nb")"')
+    shell(hosts, "odd", r'cd /data; touch "$(printf "twin\351")" "$(printf "twin\352")"')
+    backup = point(hosts, "odd")
+    says(hosts.type(f"point files {backup} data:/"), "odd_data:/caf\ufffd", "odd_data:/a b")
+
+    same(hosts.command("point", "get", backup, "odd_data:/caf\ufffd").stdout, "latin\n")
+    same(hosts.command("point", "get", backup, "odd_data:/a b").stdout, "lines\n")
+    says(hosts.type(f"point get {backup} data:/twin\ufffd", code=1), "several files are listed as")
+
+
 def check_dead_host_does_not_cut_off_the_backups(hosts):
     up(hosts, "without", ["data:/data"], "--on p1")
     shell(hosts, "without", "echo many >/data/rows")

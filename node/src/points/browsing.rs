@@ -62,6 +62,13 @@ fn view(volume: &str, entry: &Entry) -> PointFile {
     }
 }
 
+/// Whether a listing shows this path as `shown`. It replaces bytes that are not UTF-8, and a table
+/// has spaces for control characters.
+fn is_listed_as(path: &[u8], shown: &str) -> bool {
+    let in_a_table = |c: char| if c.is_control() { ' ' } else { c };
+    String::from_utf8_lossy(path).chars().map(in_a_table).eq(shown.chars().map(in_a_table))
+}
+
 impl<'a> Found<'a> {
     /// Finds `place`, which is `VOLUME:/PATH`. `VOLUME` may lack the project's prefix, or `./`.
     pub(super) fn at(trees: &'a [(String, Tree)], place: &str, project: &str) -> Result<Self, Failure> {
@@ -81,9 +88,17 @@ impl<'a> Found<'a> {
         let path = Vec::from_iter(path.split('/').filter(|part| !["", "."].contains(part))).join("/");
         // A volume that stands for one mounted file has that file under a fixed name.
         let single_file = if path.is_empty() { tree.find(SINGLE_FILE.as_bytes()) } else { None };
-        match single_file.or(tree.find(path.as_bytes())) {
-            Some(entry) => Ok(Self { volume, tree, entry }),
-            None => Err(Failure::lasting(format!("the point has no {volume}:/{path}"))),
+        if let Some(entry) = single_file.or(tree.find(path.as_bytes())) {
+            return Ok(Self { volume, tree, entry });
+        }
+
+        let mut alike = tree.entries.iter().filter(|entry| is_listed_as(&entry.path, &path));
+        match (alike.next(), alike.next()) {
+            (Some(entry), None) => Ok(Self { volume, tree, entry }),
+            (Some(_), Some(_)) => Err(Failure::lasting(format!(
+                "several files are listed as {volume}:/{path}; fetch the folder that contains them"
+            ))),
+            (None, _) => Err(Failure::lasting(format!("the point has no {volume}:/{path}"))),
         }
     }
 
@@ -165,5 +180,18 @@ impl Points {
                 Ok(pieces_of(source, Box::new(parts.chain([TarPart::Bytes(archive::END.to_vec())]))))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_known_by_the_name_that_a_listing_shows() {
+        assert!(is_listed_as(b"two\nlines", "two lines"));
+        assert!(is_listed_as(b"caf\xe9/a\nb", "caf\u{fffd}/a\nb"));
+        assert!(!is_listed_as(b"caf\xe9", "caf\u{e9}"));
+        assert!(!is_listed_as(b"two\nlines", "two"));
     }
 }
