@@ -35,8 +35,8 @@ pub fn host_loss(forecast: &Forecast, project: &str, facts: &ProjectFacts) -> Ho
         "If {host} dies: {project} {}, and {}{}{}",
         outage(view, &host, facts),
         loss(view, facts),
-        silence(&facts.silent_hosts),
-        way_back(forecast, view).map(|command| format!("; then run `{command}`")).unwrap_or_default()
+        way_back(forecast, view).map(|command| format!("; then run `{command}`")).unwrap_or_default(),
+        silence(&facts.silent_hosts)
     );
     HostLoss { project: project.to_owned(), host, line, brief: brief(view, facts) }
 }
@@ -80,8 +80,8 @@ fn loss(view: &ProjectForecast, facts: &ProjectFacts) -> String {
 fn silence(hosts: &[String]) -> String {
     match hosts {
         [] => String::new(),
-        [host] => format!(" (while {host} does not respond)"),
-        _ => format!(" (while {} do not respond)", listed(hosts)),
+        [host] => format!(". That counts {host} as dead, since it does not respond; bring it back"),
+        _ => format!(". That counts {} as dead, since they do not respond; bring them back", listed(hosts)),
     }
 }
 
