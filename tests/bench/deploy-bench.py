@@ -134,8 +134,8 @@ def running_containers():
     return [it for engine in SOCKETS for it in subprocess.check_output(["docker", "-H", f"unix://{engine}", "ps", "-q"]).split()]
 
 
-def failovers(hosts):
-    """The link of the host is cut, which is all that others see of its death."""
+def failover_times(hosts, node_dies):
+    """The link of the host is cut, which is all that others see of its death. Raises OSError if a request fails."""
     times = []
     for number in range(FAILOVERS):
         dying = 1 + number % 2
@@ -146,11 +146,23 @@ def failovers(hosts):
         try:
             get(0)
             times.append(time.monotonic() - began)
+            if node_dies:
+                hosts.processes[dying].kill()
         finally:
             subprocess.run(["ip", "link", "set", namespace(dying), "up"], check=True)
+        if node_dies:
+            hosts.restart(dying)
         until("the host to return", lambda: all(node["state"] == "alive" for node in hosts.show("node", "ls")["nodes"]))
         until("its container to go", lambda: len(hosts.ask("op", "ps", "-q").split()) == 1)
+    return times
+
+
+def failovers(hosts):
+    times = failover_times(hosts, node_dies=True)
     print(f"a request after the death of the host is served after {statistics.median(times):.2f} s, at most {max(times):.2f} s")
+    # A node that returns without a restart was a false alarm, and each one doubles the fleet's wait.
+    after_false_alarms = failover_times(hosts, node_dies=False)
+    print("if only the links are cut, again and again:", ", ".join(f"{it:.1f} s" for it in after_false_alarms))
     return max(times) <= 5
 
 
