@@ -11,8 +11,6 @@ use super::source::Source;
 
 /// Batches that are fetched, decrypted and written at the same time.
 const BATCHES_AT_ONCE: usize = 3;
-/// Batches that are read back at the same time. They wait for the disk, and each holds one chunk.
-const CHECKS_AT_ONCE: usize = 12;
 
 /// A volume, and the files that it is to get.
 pub(super) struct VolumeFill<'a> {
@@ -74,5 +72,5 @@ pub(super) async fn fill_volume(
         progress.add(bytes_of(&batch));
         blocking(move || filler.verify(&batch))
     };
-    stream::iter(batches).map(verify).buffer_unordered(CHECKS_AT_ONCE).try_collect().await
+    stream::iter(batches).map(verify).buffer_unordered(BATCHES_AT_ONCE).try_collect().await
 }
