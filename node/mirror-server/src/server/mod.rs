@@ -319,11 +319,17 @@ impl Server {
     }
 
     fn report(&self) -> Report {
+        let status = self.replica.status();
+        let mount = match &self.mount {
+            // The failed sync that follows from a doubt can reach the keeper before the doubt does.
+            Mount::Failed { .. } if status.doubt.is_some() => Mount::Failed { why: words::state_of(&status) },
+            mount => mount.clone(),
+        };
         Report {
             release: env!("CARGO_PKG_VERSION").to_owned(),
             process: std::process::id(),
-            status: self.replica.status(),
-            mount: self.mount.clone(),
+            status,
+            mount,
             view: self.device.view.state(),
             wants_mount: self.device.journal().wants_mount(),
             wants_stop: self.wishes.stop,
