@@ -137,8 +137,7 @@ fn image_change(old: &ContainerSpec, new: &Service) -> Option<String> {
     Some(if new.setup().build.is_some() {
         "build".to_owned()
     } else if old_tag == new_tag {
-        // After a rollback it is an older one.
-        format!("another image of {}", new_tag.familiar())
+        format!("newer image of {}", new_tag.familiar())
     } else {
         format!("image {} -> {}", old_tag.familiar(), new_tag.familiar())
     })
