@@ -227,7 +227,18 @@ impl Core {
         if self.quiescence.is_silent() {
             return ReadIndex::NoQuorum("the leader lost its quorum and lets others campaign".into());
         }
-        match self.raft.get_read_log_id(read_policy()).await {
+        let membership = || self.with_metrics(|m| *m.membership_config.log_id());
+        let confirmed = loop {
+            let before = membership();
+            // openraft ends a read only when a follower answers. A leader that has become the only
+            // member would wait for that until its lease ends.
+            tokio::select! {
+                biased;
+                confirmed = self.raft.get_read_log_id(read_policy()) => break confirmed,
+                () = self.until(|| membership() != before) => {}
+            }
+        };
+        match confirmed {
             Ok((id, _)) => {
                 self.quiescence.confirm();
                 self.read_index_at(id.index())

@@ -7,6 +7,7 @@ use longshore_core::NodeId;
 use longshore_core::ids::ReplicaId;
 use longshore_core::machine::GroupError;
 use longshore_raft::consensus::config::Timings;
+use longshore_raft::transport::memory::Link;
 
 use crate::common::*;
 
@@ -154,4 +155,32 @@ fn skipped_heartbeat_of_a_new_voter_confirms_no_leader() {
         let read = fleet.group(1).read_barrier().await;
         assert!(read.is_err(), "two of five voters have confirmed the leader");
     });
+}
+
+/// As after `node rm` in a fleet of three. The follower's answer to the read's heartbeat never comes.
+#[test]
+fn read_ends_when_its_leader_becomes_the_only_member() {
+    for seed in 0..5 {
+        virtual_time(async {
+            let mut fleet = Fleet::of(3, seed, Timings::partition()).await;
+            fleet.kill(3).await;
+            fleet.net.set_link(NodeId(2), NodeId(1), Link { delay_ms: 5..10, ..Link::default() });
+            let leader = fleet.group(1);
+            let shrinking = spawn(async move {
+                leader.change_voters([ReplicaId(1)].into()).await.unwrap();
+                leader.remove_learner(ReplicaId(2)).await.unwrap();
+            });
+
+            let mut reads = Vec::new();
+            while !shrinking.is_finished() {
+                let (reader, start) = (fleet.group(1), now());
+                reads.push(spawn(async move { reader.read_barrier().await.map(|_| ms_since(start)) }));
+                sleep_ms(1).await;
+            }
+            for read in reads {
+                let took_ms = read.await.unwrap().unwrap();
+                assert!(took_ms < 200, "a read took {took_ms} ms");
+            }
+        });
+    }
 }
