@@ -8,8 +8,8 @@ use longshore_core::{FormatLevel, NodeId, Runtime};
 use longshore_macros::service;
 use longshore_model::control::{Command, ControlState, RotationCommand, RotationStep, SealedItem};
 
+use super::NodeApi;
 use super::views::name_of;
-use super::{LISTING_TIMEOUT, NodeApi};
 use crate::core::credentials::has_old_key;
 
 const FOLLOW: &str = "`longshore rotate --status` shows it";
@@ -128,9 +128,10 @@ impl NodeApi {
         })
     }
 
-    /// Such a secret keeps its key until its value changes.
+    /// Such a secret keeps its key until its value changes. A rotation often follows `node rm`, so
+    /// this waits for groups that are changing their members.
     async fn old_project_secrets(&self) -> Option<Vec<String>> {
-        let all = Runtime::timeout(LISTING_TIMEOUT, self.router.projects()).await.ok()?.ok()?;
+        let all = self.router.projects().await.ok()?;
         let mut old = BTreeSet::new();
         for setup in all.iter().flat_map(|info| &info.project.services).map(|service| service.setup()) {
             let own = setup.secrets.iter().filter(|it| !it.is_external);

@@ -154,7 +154,8 @@ fn rotation_disturbs_no_application_and_locks_out_a_stolen_folder() {
     hosts.fleet.wait_node_state(0, "p3", NodeState::Failed, WAIT);
     let removed = hosts.run(0, "node rm p3 --yes");
     assert!(removed.code == 0 && removed.stderr.contains("longshore rotate"), "{removed}");
-    assert!(hosts.run(0, "rotate").ok().contains("shop0/pw"));
+    let rotated = hosts.run(0, "rotate");
+    assert!(rotated.code == 0 && rotated.stdout.contains("shop0/pw"), "{rotated}");
     hosts.run(0, "point create shop0").ok();
     assert_eq!([STRANGER, NodeId(2)].map(|node| lets_in(first, &stolen, node)), [[false; 2]; 2]);
     let mut thief = sold.spec.spawn(&Start::Run);

@@ -118,7 +118,7 @@ fn render(view: &RotationView) -> String {
     if view.phase.is_some() {
         return progress(view);
     }
-    let unknown = vec!["cannot be read at the moment".to_owned()];
+    let unknown = vec!["cannot be read at the moment; repeat `longshore rotate --status`".to_owned()];
     let mut text = format!("rotation {} of {} has ended\n", view.number, output::time(view.begun_at_ms));
     for (names, what, remedy) in [
         (&view.absent, "Nodes that are away", "they get the new keys when they return"),
