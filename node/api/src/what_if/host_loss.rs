@@ -31,12 +31,17 @@ pub fn host_loss(forecast: &Forecast, project: &str, facts: &ProjectFacts) -> Ho
         return HostLoss { project: project.to_owned(), host, line, brief: "not known yet".to_owned() };
     }
 
+    // The command cannot be undone, so the return of a silent host comes before it.
+    let advice = match (silence(&facts.silent_hosts), way_back(forecast, view)) {
+        (None, None) => String::new(),
+        (None, Some(command)) => format!("; then run `{command}`"),
+        (Some(silence), None) => format!(". {silence}"),
+        (Some(silence), Some(command)) => format!(". {silence}. If {host} dies first, then run `{command}`"),
+    };
     let line = format!(
-        "If {host} dies: {project} {}, and {}{}{}",
+        "If {host} dies: {project} {}, and {}{advice}",
         outage(view, &host, facts),
-        loss(view, facts),
-        way_back(forecast, view).map(|command| format!("; then run `{command}`")).unwrap_or_default(),
-        silence(&facts.silent_hosts)
+        loss(view, facts)
     );
     HostLoss { project: project.to_owned(), host, line, brief: brief(view, facts) }
 }
@@ -77,11 +82,13 @@ fn loss(view: &ProjectForecast, facts: &ProjectFacts) -> String {
 }
 
 /// Names the hosts without which the outcome may be worse than usual.
-fn silence(hosts: &[String]) -> String {
+fn silence(hosts: &[String]) -> Option<String> {
     match hosts {
-        [] => String::new(),
-        [host] => format!(". That counts {host} as dead, since it does not respond; bring it back"),
-        _ => format!(". That counts {} as dead, since they do not respond; bring them back", listed(hosts)),
+        [] => None,
+        [host] => Some(format!("That counts {host} as dead, since it does not respond; bring it back")),
+        _ => {
+            Some(format!("That counts {} as dead, since they do not respond; bring them back", listed(hosts)))
+        }
     }
 }
 
@@ -168,6 +175,17 @@ mod tests {
             said_with(view, &ProjectFacts { max_loss_ms: Some(600_000), ..ProjectFacts::default() }).0,
             "If ash dies: shop starts on birch after 87 to 97 s (or waits for you, if it would lose more than \
              its max_loss of 10 min), and loses all writes since its last backup, which is 3 min old"
+        );
+    }
+
+    #[test]
+    fn return_of_a_silent_host_is_advised_before_a_recovery() {
+        let view = ProjectForecast { comeback: Comeback::WhenYouAct, ..ProjectForecast::default() };
+        let facts = ProjectFacts { silent_hosts: vec!["birch".to_owned()], ..ProjectFacts::default() };
+        assert_eq!(
+            said_with(view, &facts).0,
+            "If ash dies: shop is down until you act, and loses nothing. That counts birch as dead, since it \
+             does not respond; bring it back. If ash dies first, then run `longshore recover apply --failover`"
         );
     }
 
