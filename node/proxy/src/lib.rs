@@ -60,6 +60,7 @@ mod table;
 mod test_cases;
 mod traffic;
 mod udp;
+mod waiting;
 mod watch;
 mod web;
 

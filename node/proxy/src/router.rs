@@ -27,6 +27,7 @@ use crate::sockets;
 use crate::sources::{Way, ways};
 use crate::table::{Service, Table, Target};
 use crate::traffic::{Flight, Loads};
+use crate::waiting::WaitingRoom;
 use crate::web::{Load, Protocol};
 
 /// How long a connection waits for a container. A failover takes up to 5 s, and a connection from
@@ -43,8 +44,6 @@ const CANARY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// and connections of unknown clients wait for this long.
 const STRANGERS_MAX: usize = 128;
 const NEW_CONTAINER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Most connections that wait for a container. Further ones are reset.
-const WAITING_MAX: usize = 4096;
 /// If an attempt has no answer after this long, the next one starts beside it.
 const NEXT_ATTEMPT_AFTER: Duration = Duration::from_millis(250);
 /// Another container would cost a sticky client its session.
@@ -159,7 +158,7 @@ pub(crate) struct Router {
     state: Mutex<State>,
     changed: Notify,
     strangers: Semaphore,
-    waiting: Semaphore,
+    waiting: WaitingRoom,
     cache_socket: PathBuf,
 }
 
@@ -208,7 +207,7 @@ impl Router {
             cache_socket,
             state: Mutex::default(),
             changed: Notify::new(),
-            waiting: Semaphore::new(WAITING_MAX),
+            waiting: WaitingRoom::default(),
             strangers: Semaphore::new(STRANGERS_MAX),
         }
     }
@@ -382,7 +381,8 @@ impl Router {
         // `choose` has taken the turn of a request.
         let turn = first.as_ref().map(|_| Runtime::random_u64() as usize);
         let mut attempts = Attempts { first, turn, tried: last.into_iter().collect(), ..Attempts::default() };
-        let (has_one_round, mut permit) = (is_forwarded || opening.is_for_canary, None);
+        let has_one_round = is_forwarded || opening.is_for_canary;
+        let mut place = None;
         loop {
             let changed = self.changed.notified();
             let has_started = self.start_next(opening, is_forwarded, &mut attempts).is_some();
@@ -394,11 +394,10 @@ impl Router {
             if !has_started && has_one_round && attempts.running.is_empty() {
                 return None;
             } else if !has_started && !has_one_round {
-                if permit.is_none() {
-                    permit = Some(self.waiting.try_acquire().ok()?);
+                if place.is_none() {
+                    place = Some(self.waiting.enter(&opening.target)?);
                 }
-                let waiting = WAITING_MAX - self.waiting.available_permits();
-                pause = RETRY_PAUSE + RETRY_PAUSE_PER_WAITING * waiting as u32;
+                pause = RETRY_PAUSE + RETRY_PAUSE_PER_WAITING * self.waiting.count() as u32;
             }
             let is_round_over = tokio::select! {
                 biased;
@@ -502,11 +501,27 @@ mod tests {
     #[tokio::test]
     async fn only_so_many_connections_wait() {
         let (router, opening) = (Router::new(Default::default()), opening("web", 80));
-        let mut waiting: Vec<_> = (0..WAITING_MAX).map(|_| router.connect(&opening).boxed()).collect();
+        let mut waiting: Vec<_> = (0..4096).map(|_| router.connect(&opening).boxed()).collect();
         assert!(waiting.iter_mut().all(|connection| connection.now_or_never().is_none()));
         assert!(matches!(router.connect(&opening).now_or_never(), Some(None)));
         waiting.pop();
         assert!(router.connect(&opening).now_or_never().is_none());
+    }
+
+    #[tokio::test]
+    async fn services_that_are_down_leave_places_for_the_connections_of_another() {
+        let router = Router::new(Default::default());
+        let down = ["first", "second", "third"].map(|service| opening(service, 80));
+        let mut flood = Vec::new();
+        for opening in &down {
+            flood.extend((0..5000).map(|_| router.connect(opening).boxed()));
+        }
+        flood.retain_mut(|connection| connection.now_or_never().is_none());
+
+        assert_eq!(flood.len(), 4096 + 2048 + 1024);
+        assert!(router.connect(&opening("web", 80)).now_or_never().is_none(), "it was reset");
+        drop(flood);
+        assert_eq!(router.waiting.count(), 0);
     }
 
     /// For how many seconds a connection waits, if the service is on these nodes and none answers.
