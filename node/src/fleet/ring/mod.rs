@@ -4,7 +4,7 @@
 //! All parts are level-triggered: each compares the record in the control group's state with what
 //! is there, and takes the missing steps.
 //!
-//! - [`replicas`] opens and destroys this node's replicas.
+//! - [`replicas`] opens and destroys this node's replicas, [`closing`] lets their requests end.
 //! - [`planner`] decides which changes begin. It acts on the control group's leader.
 //! - [`replica_mover`] carries out the changes of the groups that this node leads.
 //! - [`leaders`] balances leadership, [`sweeper`] removes expired keys, [`levels`] raises format
@@ -14,6 +14,7 @@
 //! Must never: change a group's members in another way than the record says.
 
 pub(crate) mod claims;
+mod closing;
 mod images;
 mod keys;
 mod leaders;

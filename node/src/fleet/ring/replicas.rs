@@ -8,6 +8,7 @@
 //! - A damaged replica is never opened, since it must not vote again. The control group is asked
 //!   for a replacement.
 //! - A replica gets no more requests before it is shut down.
+//! - Until it is shut down, it is not destroyed, and no other replica of its group is opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use longshore_core::detector::PeerState;
 use longshore_core::machine::{GroupError, Member};
 use longshore_core::ring::schedule::has_quorum;
 use longshore_core::ring::{GroupCount, Placement};
-use longshore_core::{GroupId, Instant, NodeId, ReplicaId, Runtime};
+use longshore_core::{GroupId, NodeId, ReplicaId, Runtime};
 use longshore_model::control::{Command, GroupRestart, Reply, RingCommand};
 use longshore_model::operations::OperationId;
 use longshore_model::partition::{PartitionRange, PartitionState};
@@ -36,6 +37,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::PartitionReplica;
+use super::closing::Closing;
 use crate::core::Core;
 use crate::core::observed_replica::ObservedReplica;
 use crate::ports::Observer;
@@ -49,8 +51,6 @@ const RENEWED_AT_ONCE: usize = 2;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request waits for this node's replica to open: as long as a proposal.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval of the checks whether a replica is still in use before it is shut down.
-const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// Pause before a failed step is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -71,6 +71,7 @@ pub(crate) struct Replicas {
     core: Arc<Core>,
     options: ReplicasOptions,
     open: RwLock<BTreeMap<GroupId, PartitionReplica>>,
+    closing: Closing<Group<PartitionState>>,
     /// Handles for groups without a replica on this node, created when they are first needed.
     remote: RwLock<BTreeMap<GroupId, Arc<RemoteGroup<PartitionState>>>>,
     failed: RwLock<BTreeMap<(GroupId, ReplicaId), Failure>>,
@@ -116,6 +117,7 @@ impl Replicas {
             core,
             options,
             open: RwLock::default(),
+            closing: Closing::new(),
             remote: RwLock::default(),
             failed: RwLock::default(),
             changed: Notify::new(),
@@ -139,6 +141,7 @@ impl Replicas {
                 biased;
                 () = stop.cancelled() => return,
                 version = self.core.group.changed(seen) => seen = version,
+                () = self.closing.until_one_is_drained() => {}
                 () = Runtime::sleep(pause) => {}
             }
         }
@@ -146,7 +149,8 @@ impl Replicas {
 
     /// Shuts all replicas down. What they acknowledged is durable.
     pub(crate) async fn shutdown(&self) {
-        let all: Vec<PartitionReplica> = std::mem::take(&mut *self.open.write()).into_values().collect();
+        let mut all = self.closing.take_all();
+        all.extend(std::mem::take(&mut *self.open.write()).into_values());
         futures_util::stream::iter(all)
             .for_each_concurrent(OPENED_AT_ONCE, |replica| async move { replica.shutdown().await })
             .await;
@@ -263,8 +267,13 @@ impl Replicas {
             });
             Some((ring.groups(), wanted.collect::<Vec<_>>(), ring.tombstones_on(me).collect::<Vec<_>>()))
         });
-        let Some((groups, wanted, tombstones)) = record else { return true };
-        self.retire(&wanted).await;
+        let Some((groups, wanted, mut tombstones)) = record else { return true };
+        self.retire(&wanted);
+        while let Some(replica) = self.closing.take_drained() {
+            replica.shutdown().await;
+        }
+        tombstones.retain(|(group, _)| !self.closing.contains(*group));
+
         let given: BTreeSet<_> = wanted.iter().map(|wanted| (wanted.group, wanted.replica)).collect();
         self.failed.write().retain(|replica, _| given.contains(replica));
         let opened = futures_util::stream::iter(wanted)
@@ -350,8 +359,8 @@ impl Replicas {
         }
     }
 
-    /// Shuts down the replicas that the record no longer assigns to this node.
-    async fn retire(&self, wanted: &[AssignedReplica]) {
+    /// Begins to close the replicas that the record no longer assigns to this node.
+    fn retire(&self, wanted: &[AssignedReplica]) {
         let keeps = |group: GroupId, replica: ReplicaId| {
             wanted.iter().any(|w| (w.group, w.replica) == (group, replica))
         };
@@ -371,12 +380,7 @@ impl Replicas {
             self.changed.notify_waiters();
             // Without a majority, the group cannot finish any request.
             let is_lost = wanted.iter().any(|w| w.group == group && w.restart.is_some());
-            let deadline = Instant::now() + if is_lost { Duration::ZERO } else { DRAIN_TIMEOUT };
-            // Requests that started before may still use it.
-            while Arc::strong_count(&replica) > 1 && Instant::now() < deadline {
-                Runtime::sleep(DRAIN_POLL).await;
-            }
-            replica.shutdown().await;
+            self.closing.add(group, replica, if is_lost { Duration::ZERO } else { DRAIN_TIMEOUT });
         }
     }
 
@@ -388,7 +392,7 @@ impl Replicas {
             open.set_hints(hints);
             return true;
         }
-        if self.failed.read().contains_key(&(group, replica)) {
+        if self.failed.read().contains_key(&(group, replica)) || self.closing.contains(group) {
             return true;
         }
         let opened = match self.open(groups, group, replica, hints, restart).await {
