@@ -32,7 +32,7 @@ class Row:
     minutes: int
     # Each has a function `tool_NAME` in rows.sh.
     tools: Sequence[str]
-    # Lines of bash. All of them run, also after one has failed.
+    # Lines of bash, each in its own shell. All of them run, also after one has failed.
     command: str
     # Replaces a `command` of more than five minutes in a short run.
     short: str = ""

@@ -28,6 +28,10 @@ class TablesTest(unittest.TestCase):
     def test_commands_are_bash(self) -> None:
         subprocess.run(["bash", "-n"], input=COMMANDS, text=True, check=True)
 
+    def test_no_line_only_sets_a_variable(self) -> None:
+        """Each line has its own shell, so the next one would not see it."""
+        self.assertEqual(re.findall(r"""^(?:export )?\w+=(?:"[^"\n]*"|\S*)$""", COMMANDS, re.MULTILINE), [])
+
     def test_long_checks_have_a_short_form(self) -> None:
         self.assertEqual([row.name for row in SOAK if row.minutes > SHORT_MINUTES and not row.short], [])
 
