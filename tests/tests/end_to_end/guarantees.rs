@@ -130,7 +130,9 @@ fn survivor_of_two_hosts_lists_and_restores_all_points_with_the_printed_command(
         let listed = hosts.run(left, "deploy ls");
         assert_eq!(listed.code == 4, lost == 0, "{listed}");
         assert!(shops.iter().all(|it| listed.stdout.contains(&it.name)), "{listed}");
-        hosts.run(left, "recover apply --failover --yes").ok();
+        let recovered = hosts.run(left, "recover apply --failover --yes");
+        assert!(recovered.ok().contains("shop0 runs on"), "{recovered}");
+        assert!(!recovered.stdout.contains("project undo"), "the removed host cannot return: {recovered}");
         shops.iter().for_each(|shop| shop.await_answer(&hosts, left, "1", "kept"));
         shops[0].update(&hosts, left, "2").run().ok();
         shops[0].await_answer(&hosts, left, "2", "kept");

@@ -131,7 +131,8 @@ pub(super) async fn finish(cli: &mut CliContext<'_>, plan: &JobPlan, args: JobAr
 }
 
 async fn is_removed(cli: &CliContext<'_>, host: &str) -> bool {
-    cli.client.list_nodes().await.is_ok_and(|list| list.nodes.iter().all(|node| node.name != host))
+    let is_member = |node: &NodeView| node.name == host && node.state != NodeState::Left;
+    cli.client.list_nodes().await.is_ok_and(|list| !list.nodes.iter().any(is_member))
 }
 
 /// Ends the job of a session, and says which data that leaves it with.
