@@ -60,7 +60,7 @@ fn line_about_a_host_names_the_others_that_are_silent() {
         host_losses(&fleet, None).remove(0).line
     };
     let first = sample::fleet(3).names([NodeId(1)]).concat();
-    assert!(line_while_silent(&[1]).contains(&format!(". That counts {first} as dead")));
+    assert!(line_while_silent(&[1]).contains(&format!(". {first} does not respond, and counts as dead")));
     assert!(!line_while_silent(&[]).contains("respond"));
     assert!(!line_while_silent(&[3]).contains("respond"), "that is the project's own host");
 }

@@ -36,7 +36,9 @@ pub fn host_loss(forecast: &Forecast, project: &str, facts: &ProjectFacts) -> Ho
         (None, None) => String::new(),
         (None, Some(command)) => format!("; then run `{command}`"),
         (Some(silence), None) => format!(". {silence}"),
-        (Some(silence), Some(command)) => format!(". {silence}. If {host} dies first, then run `{command}`"),
+        (Some(silence), Some(command)) => {
+            format!(". {silence}. If {host} dies before that, then run `{command}`")
+        }
     };
     let line = format!(
         "If {host} dies: {project} {}, and {}{advice}",
@@ -85,10 +87,8 @@ fn loss(view: &ProjectForecast, facts: &ProjectFacts) -> String {
 fn silence(hosts: &[String]) -> Option<String> {
     match hosts {
         [] => None,
-        [host] => Some(format!("That counts {host} as dead, since it does not respond; bring it back")),
-        _ => {
-            Some(format!("That counts {} as dead, since they do not respond; bring them back", listed(hosts)))
-        }
+        [host] => Some(format!("{host} does not respond, and counts as dead here; bring {host} back")),
+        _ => Some(format!("{} do not respond, and count as dead here; bring them back", listed(hosts))),
     }
 }
 
@@ -184,8 +184,9 @@ mod tests {
         let facts = ProjectFacts { silent_hosts: vec!["birch".to_owned()], ..ProjectFacts::default() };
         assert_eq!(
             said_with(view, &facts).0,
-            "If ash dies: shop is down until you act, and loses nothing. That counts birch as dead, since it \
-             does not respond; bring it back. If ash dies first, then run `longshore recover apply --failover`"
+            "If ash dies: shop is down until you act, and loses nothing. birch does not respond, and counts \
+             as dead here; bring birch back. If ash dies before that, then run \
+             `longshore recover apply --failover`"
         );
     }
 
