@@ -135,7 +135,10 @@ def running_containers():
 
 
 def failover_times(hosts, node_dies):
-    """The link of the host is cut, which is all that others see of its death. Raises OSError if a request fails."""
+    """The link of the host is cut, which is all that others see of its death.
+
+    Raises OSError if a request fails.
+    """
     times = []
     for number in range(FAILOVERS):
         dying = 1 + number % 2
@@ -160,7 +163,7 @@ def failover_times(hosts, node_dies):
 def failovers(hosts):
     times = failover_times(hosts, node_dies=True)
     print(f"a request after the death of the host is served after {statistics.median(times):.2f} s, at most {max(times):.2f} s")
-    # A node that returns without a restart was a false alarm, and each one doubles the fleet's wait.
+    # A return without a restart is a false alarm. Each one doubles the fleet's wait.
     after_false_alarms = failover_times(hosts, node_dies=False)
     print("if only the links are cut, again and again:", ", ".join(f"{it:.1f} s" for it in after_false_alarms))
     return max(times) <= 5

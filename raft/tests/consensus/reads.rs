@@ -157,7 +157,7 @@ fn skipped_heartbeat_of_a_new_voter_confirms_no_leader() {
     });
 }
 
-/// As after `node rm` in a fleet of three. The follower's answer to the read's heartbeat never comes.
+/// As after `node rm` in a fleet of three. The follower is dropped before it confirms the read.
 #[test]
 fn read_ends_when_its_leader_becomes_the_only_member() {
     for seed in 0..5 {
@@ -173,7 +173,8 @@ fn read_ends_when_its_leader_becomes_the_only_member() {
 
             let mut reads = Vec::new();
             while !shrinking.is_finished() {
-                let (reader, start) = (fleet.group(1), now());
+                let reader = fleet.group(1);
+                let start = now();
                 reads.push(spawn(async move { reader.read_barrier().await.map(|_| ms_since(start)) }));
                 sleep_ms(1).await;
             }

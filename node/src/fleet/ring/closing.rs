@@ -10,7 +10,7 @@ use std::time::Duration;
 use longshore_core::{GroupId, Instant, Runtime};
 use parking_lot::Mutex;
 
-/// Interval of the checks whether a replica is still in use.
+/// Interval of the checks whether a replica is still in use. An `Arc` announces no drop.
 const POLL: Duration = Duration::from_millis(20);
 
 /// At most one replica of each group.
